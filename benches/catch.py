@@ -23,7 +23,6 @@ HOST = "127.0.0.1"
 TURNS = 61
 MIB = 1 << 20
 CONFIG = """
-version: 2
 store: {{ kind: file, path: marks }}
 admin: {{ bind: "{host}:{admin}" }}
 listeners:

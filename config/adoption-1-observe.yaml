@@ -1,7 +1,6 @@
 # Going live, step 1 of 3: fencegate only observes. `fencegate traffic` shows what it would refuse.
 #
 # docs/going-live.md explains the steps. The next one is adoption-2-pass-until-fenced.yaml.
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

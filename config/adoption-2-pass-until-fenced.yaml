@@ -2,7 +2,6 @@
 # token. From then on it refuses them (428). So the teams can move one by one.
 #
 # docs/going-live.md explains the steps, and says when to go on to adoption-3-deny.yaml.
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

@@ -1,7 +1,6 @@
 # Going live, step 3 of 3: fencegate refuses writes without a token, and writes that no rule matches.
 #
 # Now close the direct way to the store. fencegate can't stop a write that doesn't go through it.
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

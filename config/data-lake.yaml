@@ -3,7 +3,6 @@
 #   fencegate hold --lock etcd://127.0.0.1:2379/tables/report --via AWS_ENDPOINT_URL_S3=http://127.0.0.1:8080 -- ./report.sh
 #
 # DuckDB, mc, restic and some set-ups of other tools ignore this variable. That page has their settings.
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 # A job may read every table. It may write only those whose lock it holds.

@@ -2,7 +2,6 @@
 #
 # In Elasticsearch and OpenSearch, one path can mean several indices: `/a,b`, `/logs-*`, or an alias. Use one resource
 # for the whole cluster there: `resource: "cluster"` in every rule.
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 # If your jobs have different locks, say which one guards a database. Otherwise one job's read shuts out another.

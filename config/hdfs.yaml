@@ -7,7 +7,6 @@
 #
 # A file that an older holder was writing stays open, and its length is not final. Call recoverLease, and wait until
 # the file is closed, before you read it or append to it. A WebHDFS upload that is cut keeps its first part.
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

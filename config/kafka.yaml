@@ -3,7 +3,6 @@
 #
 #   fencegate hold --lock etcd://127.0.0.1:2379/nightly --claim tcp://127.0.0.1:7002/events \
 #       --catch '*:9092=tcp://127.0.0.1:7002/events' --direct none -- ./nightly.sh
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

@@ -2,7 +2,6 @@
 # fencegate in front of a MongoDB replica set. The job keeps its connection string and its TLS (docs/clusters.md):
 #   fencegate hold --lock etcd://127.0.0.1:2379/nightly --claim tcp://127.0.0.1:7002/mongodb \
 #       --catch '*:27017=tcp://127.0.0.1:7002/mongodb' --direct none -- ./nightly.sh
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

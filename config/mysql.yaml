@@ -4,7 +4,6 @@
 #
 # This command says what the rules do with a login:
 #   fencegate explain -c config/mysql.yaml --token 34 database=shop user=app
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

@@ -2,7 +2,6 @@
 # fencegate in front of an OpenSearch cluster whose clients find the nodes by sniffing (docs/clusters.md):
 #   fencegate hold --lock etcd://127.0.0.1:2379/nightly --claim tcp://127.0.0.1:7002/opensearch \
 #       --catch '*:9200=tcp://127.0.0.1:7002/opensearch' --direct none -- ./nightly.sh
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

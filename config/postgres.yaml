@@ -8,7 +8,6 @@
 #   PGOPTIONS='-c fencegate.token=34' psql -h 127.0.0.1 -p 5433 -U app ledger
 # This command says what the rules do with a login:
 #   fencegate explain -c config/postgres.yaml --token 34 database=ledger user=app
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

@@ -4,7 +4,6 @@
 # `fencegate explain` says what the rules do with a command. It asks the server which keys the command uses, but doesn't
 # run the command:
 #   fencegate explain -c config/redis.yaml --listener cache --token 34 SET orders:1 x
-version: 2
 
 store: { kind: file, path: ./fencegate-data }
 

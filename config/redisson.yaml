@@ -9,7 +9,6 @@
 # - Executors, remote services and live objects have other keys, which these rules refuse.
 #
 # redis.yaml explains the other settings.
-version: 2
 
 store: { kind: file, path: ./fencegate-data }
 

@@ -2,7 +2,6 @@
 # a bucket, see data-lake.yaml.
 #
 # Signed requests stay valid, because fencegate forwards them unchanged. docs/protocols.md shows how clients send a token.
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

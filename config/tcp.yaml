@@ -4,7 +4,6 @@
 #
 # This command says what a rule does with a session:
 #   fencegate explain -c config/tcp.yaml --listener anything --resource orders/1 --token 34
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

@@ -3,7 +3,6 @@
 #
 # A new controller shuts out all leaders that the old controller named. A new leader shuts out the old leader of its own
 # partition. If one of the two epochs is stale, the write is refused and raises no mark.
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

@@ -1,7 +1,6 @@
 # fencegate in front of a WebDAV server. Each share (top-level folder) is one resource.
 #
 # LOCK is a write for fencegate, so it needs a token too. docs/protocols.md shows how clients send a token.
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

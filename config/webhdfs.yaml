@@ -2,7 +2,6 @@
 #
 # The upstream is HttpFS. For a NameNode, use hdfs.yaml: a NameNode redirects uploads to the DataNodes, past this
 # listener. Clients must write `op` in capital letters, as Hadoop's own do.
-version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:

@@ -1,7 +1,6 @@
 # Change the listener to fit your store. Then: systemctl enable --now fencegate
 #
 # `fencegate schema --as reference` explains all keys. Examples are in /usr/share/doc/fencegate/config.
-version: 2
 store: { kind: file, path: /var/lib/fencegate/marks }
 admin: { token_file: /etc/fencegate/admin.token }
 log: { file: /var/log/fencegate/fencegate.log }

@@ -1,5 +1,4 @@
 # The gates of the training. run.py sets the variables, and adds `store`.
-version: 2
 admin: { bind: "127.0.0.1:${ADMIN}" }
 log: { level: info }
 drain_delay: 0s

@@ -1,6 +1,5 @@
 # Both gates of docker-compose.yml use this file. The defaults are names of Docker services. To use the file without
 # Docker, set the variables to your own addresses.
-version: 2
 
 store:
   kind: etcd

@@ -1,4 +1,3 @@
-version: 2
 listeners:
   - name: postgres
     bind: "127.0.0.1:5433"

@@ -223,7 +223,7 @@ class World:
 
     def write_config(self, name, log):
         with open(self.path(name), "w") as config:
-            config.write(f"""version: 1
+            config.write(f"""\
 store: {{ kind: file, path: {self.folder}/marks }}
 admin: {{ bind: "127.0.0.1:{self.admin}" }}
 log: {log}

@@ -21,7 +21,6 @@ CHANCE = 2
 LOCK_LOST = 76
 
 _ONE_ADDRESS = """
-version: 1
 store: { kind: file, path: ./marks }
 listeners:
   - name: first-node

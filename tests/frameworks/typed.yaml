@@ -1,5 +1,4 @@
 # The rules for each of the services. `required` is off: it would also refuse a write whose id the gate has misread.
-version: 2
 store: { kind: file, path: ./marks }
 admin: { bind: "127.0.0.1:${ADMIN}" }
 locks:

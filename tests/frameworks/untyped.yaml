@@ -1,5 +1,4 @@
 # A rule that reads no types and no bodies. The test must find the late writes that it lets through.
-version: 2
 store: { kind: file, path: ./marks }
 admin: { bind: "127.0.0.1:${ADMIN}" }
 listeners:

@@ -22,7 +22,7 @@ install_deb() {
     expect "the package's architecture" "$(dpkg-deb --field "$1" Architecture)" \
         "$(machine_of "$root/bin/fencegate" | sed 's/x86_64/amd64/; s/aarch64/arm64/')"
     check_user "$root"
-    grep -qx 'version: 2' "$root/etc/fencegate/fencegate.yaml" || fail "the package has made no configuration of version 2"
+    grep -qx 'listeners:' "$root/etc/fencegate/fencegate.yaml" || fail "the package has made no configuration"
     [ -s "$root/etc/fencegate/admin.token" ] || fail "the package has made no admin token"
     check_documents "$root/usr/share/doc/fencegate"
 }

@@ -45,7 +45,6 @@ END
 # start_gate FOLDER PROGRAM ADDRESS STORE
 start_gate() {
     cat >"$1/fence.yaml" <<END
-version: 2
 store: { kind: file, path: "$1/marks" }
 listeners:
   - name: files

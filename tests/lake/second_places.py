@@ -13,7 +13,6 @@ import s3
 import servers
 
 CONFIG = """
-version: 1
 store: { kind: file, path: marks }
 admin: { bind: "%s" }
 listeners:

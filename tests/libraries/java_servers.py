@@ -87,7 +87,7 @@ class JavaSite(Site):
 """
         self.serve_gate("gate", text)
         # One gate can't both enforce and observe a resource.
-        self.serve_gate("observer", "version: 1\nlisteners:" + "".join(self.listener(store, "observe") for store in self.protocols))
+        self.serve_gate("observer", "listeners:" + "".join(self.listener(store, "observe") for store in self.protocols))
 
     def serve_gate(self, name, text):
         admin = f"127.0.0.1:{self.port(f'{name}_admin')}"

@@ -54,7 +54,7 @@ class Scene:
             "upstream": {"url": f"tcp://127.0.0.1:{self.redis_port}", "settle_after": "2s"},
             "rules": [{"name": "all", "match": {}, "resource": "queues", "token": {"connection": True}}],
         }
-        config = {"version": 2, "store": {"path": "marks"}, "admin": {"bind": f"127.0.0.1:{free_port()}"}, "listeners": [listener]}
+        config = {"store": {"path": "marks"}, "admin": {"bind": f"127.0.0.1:{free_port()}"}, "listeners": [listener]}
         (self.folder / "gate.yaml").write_text(json.dumps(config))
         command = [self.program, "serve", "-c", "gate.yaml"]
         self.gate = start_server(self.stack, command, self.folder / "gate.log", lambda: listens(self.gate_port), PATIENCE)

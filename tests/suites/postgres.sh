@@ -46,7 +46,6 @@ server.start(ExitStack(), Path('server.log'), 60)"
 
 start_gate() {
     cat >fencegate.yaml <<END
-version: 1
 store: { kind: file, path: $folder/marks }
 admin: { bind: "127.0.0.1:$admin_port" }
 drain_delay: 0s

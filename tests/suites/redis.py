@@ -56,7 +56,7 @@ markers =
     replica: x
     experimental: x
 """
-GATE = """version: 1
+GATE = """\
 store: {{ kind: memory }}
 admin: {{ bind: "127.0.0.1:{admin}" }}
 listeners:

@@ -36,7 +36,7 @@ class World(servers.Site):
         self.serve_gate("gate", text + self.listener("http", "deny") + self.listener("s3", "deny"))
         # One gate can't both enforce and observe a resource.
         observers = "".join(self.listener(store, "observe") for store in servers.STORE_PORTS)
-        self.serve_gate("observer", "version: 1\nlisteners:\n" + observers)
+        self.serve_gate("observer", "listeners:\n" + observers)
         self.relays = {store: Relay(self.port[store, "deny"]) for store in servers.STORE_PORTS}
         self.port |= {(store, "relay"): self.run_in_thread(relay) for store, relay in self.relays.items()}
 
