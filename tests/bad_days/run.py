@@ -27,7 +27,9 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 GATE = os.environ.get("FENCEGATE", os.path.join(HERE, "../../target/release/fencegate"))
 HTTP_HOLDERS, REDIS_HOLDERS, SESSION_HOLDERS = 6, 4, 2
 QUIET_SECONDS = 30
-DRAIN_DELAY = 1.0
+# A stopping gate serves for `drain_delay`, and then while it waits for the TCP sessions, which never end by themselves.
+STOP_SERVES_SECONDS = 1 + 13
+TOKEN_CUT = "the gate has ended a connection that has just sent its token"
 CLOSED = "the write has succeeded, and the gate has closed the connection"
 # A faster request never counts as slow, because the machine may be busy with other work.
 SLOW_SECONDS_MIN = 0.25
@@ -128,7 +130,7 @@ def redis_holder(number, port, report):
                 data += more
             why = "" if data.endswith(b"+OK\r\n") else data.decode().strip()
         except OSError as error:
-            why = repr(error)
+            why = TOKEN_CUT if fence and not isinstance(error, TimeoutError) else repr(error)
             sock.close()
             sock = None
         report.put(("redis", start, time.monotonic() - start, why, raises))
@@ -474,15 +476,16 @@ DISTURBANCES = [
 def has_allowed_reason(world, start, took, why, raises):
     """Whether a failed request has an allowed reason."""
     end = start + took
-    if "store-unavailable" in why or "store unavailable" in why:
-        # New holders are refused while the disk for their marks is full.
-        return any(begun <= end and start <= ended for begun, ended in world.full)
+    # New holders are refused while the disk for their marks is full. Those of Redis lose their connection.
+    is_disk_full = any(begun <= end and start <= ended for begun, ended in world.full)
+    if is_disk_full and ("store-unavailable" in why or why == TOKEN_CUT):
+        return True
     for stopped_at, ended in world.stops:
         # During a stop, each answer closes its connection.
         if why == CLOSED and stopped_at <= end and start <= ended:
             return True
-        # The request was sent at the end of drain_delay, or on a session that a stop has ended.
-        if stopped_at + DRAIN_DELAY - 0.1 <= end and start <= ended and not why[:1].isdigit():
+        # The request was sent at the end of the stop, or on a session that a stop has ended.
+        if stopped_at + STOP_SERVES_SECONDS - 0.1 <= end and start <= ended and not why[:1].isdigit():
             return True
     return False
 
