@@ -41,7 +41,7 @@ fn clients_of_redis_and_mysql_get_no_error_reply_and_hold_names_the_address() {
 
 #[test]
 fn the_job_sees_a_lost_connection_and_hold_says_that_redis_is_down() {
-    let gate = redis::setup(RULES).version(2).start(free_port());
+    let gate = redis::setup(RULES).start(free_port());
     let held = Held::start(5, &format!("redis://127.0.0.1:{}", gate.port));
     assert_eq!(Client::of(held.port).ask("SET orders:1 a"), "END");
     assert_ends(held.end(), 0, "upstream unreachable");
