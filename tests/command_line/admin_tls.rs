@@ -68,7 +68,7 @@ fn beyond_loopback_tls_alone_is_not_enough() {
     let (tls, both) = (pki.listener("server"), pki.listener_asking_clients("server"));
     let read = |bind: &str, keys: &[&str]| {
         let text = format!(
-            "version: 1\nadmin: {{ bind: \"{bind}:9901\", {} }}\nlisteners:\n  - name: a\n    bind: \"127.0.0.1:80\"\n    upstream: {{ url: \"http://s\", response_timeout: 30s }}\n    rules:\n      - {{ name: r, match: {{ path: \"/{{*k}}\" }}, resource: k, token: {{ header: T }} }}\n",
+            "admin: {{ bind: \"{bind}:9901\", {} }}\nlisteners:\n  - name: a\n    bind: \"127.0.0.1:80\"\n    upstream: {{ url: \"http://s\", response_timeout: 30s }}\n    rules:\n      - {{ name: r, match: {{ path: \"/{{*k}}\" }}, resource: k, token: {{ header: T }} }}\n",
             keys.join(", ")
         );
         let show = |found: &[ConfigProblem]| found.iter().map(|p| p.to_string() + "\n").collect();
@@ -88,12 +88,12 @@ fn beyond_loopback_tls_alone_is_not_enough() {
     }
     let clear = read("0.0.0.0", &[&token]).unwrap();
     assert!(
-        clear.contains("f:2:16: ") && clear.contains("admin.tls would hide it"),
+        clear.contains("f:1:16: ") && clear.contains("admin.tls would hide it"),
         "{clear}"
     );
     let open = read("0.0.0.0", &[&tls]).unwrap_err();
     assert!(
-        open.starts_with("f:2:16: ") && open.contains("client_ca_file"),
+        open.starts_with("f:1:16: ") && open.contains("client_ca_file"),
         "{open}"
     );
     assert_eq!(open.lines().count(), 1, "{open}");

@@ -13,8 +13,7 @@ use fencegate::protocols;
 use fencegate::protocols::http::{CommitPointSetting, HttpSettings};
 use tracing::level_filters::LevelFilter;
 
-const SMALL: &str = r#"version: 1
-store: { kind: file, path: ./data }
+const SMALL: &str = r#"store: { kind: file, path: ./data }
 admin: { bind: "127.0.0.1:9901" }
 
 listeners:
@@ -119,13 +118,9 @@ fn assert_refused(from: &str, to: &str, words: &str) {
 #[test]
 fn a_sound_file_is_ok_and_counted() {
     let (code, out, err) = File::with(SMALL).check();
-    assert_eq!(
-        (code, out.lines().next()),
-        (Some(0), Some("c.yaml: ok (1 listener, 1 rule)"))
-    );
-    assert_eq!(out.lines().count(), 2, "one line names version 2: {out}");
+    assert_eq!((code, &*out), (Some(0), "c.yaml: ok (1 listener, 1 rule)\n"));
     assert!(
-        err.starts_with("c.yaml:11:21: warning: ") && err.contains("response_timeout"),
+        err.starts_with("c.yaml:10:21: warning: ") && err.contains("response_timeout"),
         "{err}"
     );
 }
@@ -143,12 +138,12 @@ fn every_mistake_is_reported_at_once_with_its_place() {
     let (code, out, err) = file.check();
     assert_eq!((code, out.as_str()), (Some(2), ""));
     let starts = [
-        "c.yaml:3:19: ",
-        "c.yaml:8:11: ",
-        "c.yaml:11:12: ",
-        "c.yaml:12:7: ",
-        "c.yaml:16:33: ",
-        "c.yaml:17:19: ",
+        "c.yaml:2:19: ",
+        "c.yaml:7:11: ",
+        "c.yaml:10:12: ",
+        "c.yaml:11:7: ",
+        "c.yaml:15:33: ",
+        "c.yaml:16:19: ",
     ];
     let lines: Vec<&str> = err.lines().collect();
     assert_eq!(lines.len(), starts.len(), "{err}");
@@ -178,7 +173,7 @@ fn the_file_stands_in_problems_as_the_user_named_it() {
 
 #[test]
 fn a_file_that_cannot_be_read_is_a_problem_and_no_panic() {
-    let file = File::with(b"version: 1\n# \xff\n");
+    let file = File::with(b"listeners:\n# \xff\n");
     let (code, _, err) = file.check();
     assert_eq!((code, err.contains("c.yaml:2:3: ")), (Some(2), true), "{err}");
     let (code, _, err) = code_and_output(&file.run(&["check", "-c", "none.yaml"]));
@@ -223,7 +218,7 @@ fn keys_that_are_unknown_or_misplaced_are_refused() {
         "unknown key \"listeners[0].methods\"",
     );
     assert_refused("    rules:", "    rule:", "did you mean \"rules\"?");
-    assert!(parse(&small_with("version: 1", "x-anchors: { a: 1 }\nversion: 1")).is_ok());
+    assert!(parse(&format!("x-anchors: {{ a: 1 }}\n{SMALL}")).is_ok());
     assert_refused("    protocol: http", "    x-protocol: http", "unknown key");
 }
 
@@ -245,7 +240,6 @@ fn an_unknown_key_gets_usable_keys_or_its_place_as_advice() {
 #[test]
 fn keys_that_must_be_there_are_asked_for() {
     for (line, words) in [
-        ("version: 1\n", "\"version\""),
         (
             "    bind: \"127.0.0.1:8080\"\n",
             "listeners[0] lacks the key \"bind\"",
@@ -283,8 +277,8 @@ fn keys_that_must_be_there_are_asked_for() {
     );
     assert!(problems(&neither)[0].contains("names nothing to fence"));
     assert!(problems("")[0].contains("the file is empty"));
-    assert!(problems("version: 1\n")[0].contains("\"listeners\""));
-    assert!(problems("version: 1\nlisteners: []\n")[0].contains("empty list"));
+    assert!(problems("drain_delay: 1s\n")[0].contains("\"listeners\""));
+    assert!(problems("listeners: []\n")[0].contains("empty list"));
     assert!(problems("- a\n")[0].contains("must be a map"));
 }
 
@@ -318,7 +312,6 @@ fn values_of_the_wrong_kind_say_what_would_be_right() {
         "settle_after:",
         "must be a duration, and this is empty",
     );
-    assert_refused("version: 1", "version: 3", "it must be 1");
     assert_refused(
         "{ kind: file, path: ./data }",
         "file",
@@ -440,7 +433,7 @@ fn a_token_comes_from_one_place_in_one_form() {
         "header: A, pattern: '(a)(b)'",
     ));
     assert!(
-        found[0].starts_with("f:17:38: "),
+        found[0].starts_with("f:16:38: "),
         "the pattern's own place: {found:?}"
     );
 }
@@ -480,7 +473,7 @@ fn a_rule_may_ask_for_hosts_header_fields_and_query_fields() {
         ("headers: { A: \" b\" }", "is not a value"),
         (
             "headers: { A: b, a: c }",
-            "a is there twice; the first one is at 15:",
+            "a is there twice; the first one is at 14:",
         ),
         (
             "headers: {}",
@@ -496,7 +489,7 @@ fn a_rule_may_ask_for_hosts_header_fields_and_query_fields() {
         let found = problems(&with(more));
         assert_eq!(found.len(), 1, "{more}: {found:#?}");
         assert!(
-            found[0].starts_with("f:15:") && found[0].contains(words),
+            found[0].starts_with("f:14:") && found[0].contains(words),
             "{more}: {}",
             found[0]
         );
@@ -538,7 +531,7 @@ fn a_fence_may_be_named_by_the_path_in_a_field() {
     ] {
         let found = problems(&with(path_from));
         assert!(
-            found.iter().all(|p| p.starts_with("f:16:")) && found.iter().any(|p| p.contains(words)),
+            found.iter().all(|p| p.starts_with("f:15:")) && found.iter().any(|p| p.contains(words)),
             "{found:?}"
         );
     }
@@ -561,7 +554,7 @@ fn a_warning_says_where_every_write_needs_a_field() {
     let said = with("");
     assert_eq!(said.len(), 1, "{said:?}");
     assert!(
-        said[0].starts_with("f:16:9: ") && said[0].contains("methods: [MOVE, COPY]"),
+        said[0].starts_with("f:15:9: ") && said[0].contains("methods: [MOVE, COPY]"),
         "{said:?}"
     );
     for more in [", methods: [MOVE]", ", headers: { destination: \"*\" }"] {
@@ -580,7 +573,7 @@ fn a_warning_says_that_upgraded_connections_are_not_fenced() {
     let said = with("pass", "enforce");
     assert_eq!(said.len(), 1, "{said:?}");
     assert!(
-        said[0].starts_with("f:8:5: ") && said[0].contains("upgrades"),
+        said[0].starts_with("f:7:5: ") && said[0].contains("upgrades"),
         "{said:?}"
     );
     assert!(with("refuse", "enforce").is_empty());
@@ -610,12 +603,12 @@ fn yaml_that_hides_something_is_refused() {
     ));
     assert_eq!(twice.len(), 1, "{twice:?}");
     assert!(
-        twice[0].starts_with("f:12:7: ") && twice[0].contains("11:7"),
+        twice[0].starts_with("f:11:7: ") && twice[0].contains("10:7"),
         "{twice:?}"
     );
     assert_refused("settle_after: 3s", "settle_after: !!str 3s", "tag");
-    assert!(problems(&format!("{SMALL}---\nversion: 1\n"))[0].contains("a second document"));
-    assert!(problems("version: [1\n")[0].contains("not YAML"));
+    assert!(problems(&format!("{SMALL}---\ndrain_delay: 1s\n"))[0].contains("a second document"));
+    assert!(problems("listeners: [1\n")[0].contains("not YAML"));
     assert!(
         problems("? [a]\n: 1\n")
             .iter()
@@ -625,7 +618,7 @@ fn yaml_that_hides_something_is_refused() {
 
 #[test]
 fn anchors_are_allowed_within_bounds() {
-    let text = small_with("version: 1", "version: 1\nx-token: &t { header: Fencing-Token }")
+    let text = format!("x-token: &t {{ header: Fencing-Token }}\n{SMALL}")
         .replace("token: { header: Fencing-Token }", "token: *t");
     let (config, _) = parse(&text).unwrap();
     assert_eq!(
@@ -673,11 +666,7 @@ fn variables_are_put_into_values_and_nowhere_else() {
     assert_refused("settle_after: 3s", "${HOST}: 3s", "unknown key");
     let file = File::with(small_with("127.0.0.1:9000", "${FENCEGATE_TEST_NONE}"));
     let (code, _, err) = file.check();
-    assert_eq!(
-        (code, err.starts_with("c.yaml:10:12: ")),
-        (Some(2), true),
-        "{err}"
-    );
+    assert_eq!((code, err.starts_with("c.yaml:9:12: ")), (Some(2), true), "{err}");
 }
 
 #[test]
@@ -692,11 +681,11 @@ fn what_holds_between_listeners_and_rules_is_checked() {
     for (change, words) in [
         (
             ("name: second", "name: store"),
-            "two listeners are named \"store\"; the first is at 6:11",
+            "two listeners are named \"store\"; the first is at 5:11",
         ),
         (
             ("127.0.0.1:8081", "127.0.0.1:8080"),
-            "is taken by listeners[0].bind at 7:11",
+            "is taken by listeners[0].bind at 6:11",
         ),
         (
             ("127.0.0.1:8081", "0.0.0.0:8080"),
@@ -756,7 +745,7 @@ fn a_rule_has_fences_or_one_resource_and_not_both() {
 #[test]
 fn what_is_left_out_has_its_default() {
     let (config, warned) = parse(
-        "version: 1\nlisteners:\n  - { name: a, bind: \"127.0.0.1:80\", upstream: { url: \"http://s\", response_timeout: 7s }, rules: [{ name: r, match: {}, resource: x, token: { header: T } }] }\n",
+        "listeners:\n  - { name: a, bind: \"127.0.0.1:80\", upstream: { url: \"http://s\", response_timeout: 7s }, rules: [{ name: r, match: {}, resource: x, token: { header: T } }] }\n",
     )
     .unwrap();
     assert!(warned.is_empty(), "{warned:?}");
@@ -830,8 +819,8 @@ fn times_that_can_not_work_together_are_a_warning() {
             "drain_timeout is less than settle_after (2s < 3s)",
         ),
         (
-            "version: 1",
-            "version: 1\nshutdown_timeout: 2s",
+            "listeners:",
+            "shutdown_timeout: 2s\nlisteners:",
             "shutdown_timeout is less than the largest settle_after (2s < 3s)",
         ),
     ] {
@@ -839,8 +828,8 @@ fn times_that_can_not_work_together_are_a_warning() {
         assert_eq!(warned.len(), 1, "{to}: {warned:?}");
         assert!(warned[0].contains(words), "{to}: {warned:?}");
     }
-    let all = "version: 1\nshutdown_timeout: 3s\ndrain_delay: 0s\nlog: { file: ./gate.log }";
-    let (config, warned) = parse(&quiet.replacen("version: 1", all, 1)).unwrap();
+    let all = "shutdown_timeout: 3s\ndrain_delay: 0s\nlog: { file: ./gate.log }";
+    let (config, warned) = parse(&format!("{all}\n{quiet}")).unwrap();
     assert!(warned.is_empty(), "{warned:?}");
     assert_eq!(config.log.file, Some("./gate.log".into()));
     assert_eq!(config.drain_delay, Duration::ZERO);
@@ -850,7 +839,7 @@ fn times_that_can_not_work_together_are_a_warning() {
 fn what_may_be_meant_and_is_risky_is_a_warning() {
     let memory = warnings(&small_with("kind: file, path: ./data", "kind: memory"));
     assert!(
-        memory[0].starts_with("f:2:1: ") && memory[0].contains("lost when fencegate stops"),
+        memory[0].starts_with("f:1:1: ") && memory[0].contains("lost when fencegate stops"),
         "{memory:?}"
     );
     assert!(problems(&small_with("kind: file", "kind: memory"))[0].contains("store.path is for kind: file"));
@@ -1249,7 +1238,7 @@ fn allow_takes_networks_and_says_which_one_was_meant() {
     ] {
         let found = problems(&with(allow));
         assert!(
-            found.len() == 1 && found[0].starts_with("f:15:"),
+            found.len() == 1 && found[0].starts_with("f:14:"),
             "{allow}: {found:#?}"
         );
         assert!(found[0].contains(words), "{allow}: {found:#?}");
@@ -1295,7 +1284,7 @@ fn a_token_file_lets_the_admin_address_listen_everywhere() {
     assert!(config.admin.token.unwrap().is(b"0123456789abcdef"));
     let said = warnings(&sound).join("\n");
     assert!(
-        said.contains("f:3:16: admin.bind") && said.contains("in the clear"),
+        said.contains("f:2:16: admin.bind") && said.contains("in the clear"),
         "{said}"
     );
     assert!(!said.contains("guessed"), "{said}");
@@ -1313,7 +1302,7 @@ fn a_token_file_lets_the_admin_address_listen_everywhere() {
     ] {
         let found = problems(&with(&file));
         assert!(
-            found.len() == 1 && found[0].starts_with("f:3:44: admin.token_file: "),
+            found.len() == 1 && found[0].starts_with("f:2:44: admin.token_file: "),
             "{found:?}"
         );
         assert!(
@@ -1349,8 +1338,7 @@ fn explain_asks_whether_this_client_may_present_tokens() {
 
 // ---- redis
 
-const REDIS: &str = r#"version: 1
-store: { kind: memory }
+const REDIS: &str = r#"store: { kind: memory }
 listeners:
   - name: cache
     bind: "127.0.0.1:6380"

@@ -26,9 +26,9 @@ fn postgres(upstream: &str, resource: &str, rule: &str) -> String {
     )
 }
 
-fn warnings(version: u8, store: &str, listeners: &[String]) -> Vec<String> {
+fn warnings(store: &str, listeners: &[String]) -> Vec<String> {
     let listeners = listeners.join(", ");
-    let text = format!("version: {version}\nstore: {{ {store} }}\nlisteners: [{listeners}]");
+    let text = format!("store: {{ {store} }}\nlisteners: [{listeners}]");
     let (_, warnings) =
         protocols::parse("f", &text, &|_| None).unwrap_or_else(|problems| panic!("{problems}"));
     let messages = warnings.into_iter().map(|warning| warning.message);
@@ -44,16 +44,10 @@ fn assert_warns(warnings: &[String], parts: &[&str]) {
 }
 
 #[test]
-fn the_warning_begins_just_below_the_wait_of_each_mode_and_version() {
+fn the_warning_begins_just_below_the_wait_of_each_mode() {
     let short_lease = format!("{ALL}, owner_ttl: 3s");
-    for (version, store, wait) in [
-        (2, ALL, 98),
-        (1, ALL, 96),
-        (2, &short_lease, 69),
-        (2, ONE, 92),
-        (1, ONE, 90),
-    ] {
-        let with = |seconds: u64| warnings(version, store, &[http(&[&format!("drain_timeout: {seconds}s")])]);
+    for (store, wait) in [(ALL, 98), (&short_lease, 69), (ONE, 92)] {
+        let with = |seconds: u64| warnings(store, &[http(&[&format!("drain_timeout: {seconds}s")])]);
         let hint = format!("set drain_timeout: {}s", wait + 5);
         assert_warns(&with(wait - 1), &[&format!("up to {wait}s"), &hint]);
         assert_eq!(with(wait), [""; 0]);
@@ -65,13 +59,13 @@ fn a_listener_with_many_rules_has_one_warning() {
     let mut rules = vec![""; 1000];
     rules[0] = "drain_timeout: 2m";
     let parts = ["listener \"web\"", "rule \"r1\"", "is 65s", "998 more"];
-    assert_warns(&warnings(2, ALL, &[http(&rules)]), &parts);
+    assert_warns(&warnings(ALL, &[http(&rules)]), &parts);
 }
 
 #[test]
 fn a_single_gate_and_a_rule_that_only_observes_have_no_warning() {
-    assert_eq!(warnings(2, "kind: memory", &[http(&[""])]), [""; 0]);
-    assert_eq!(warnings(2, ALL, &[http(&["mode: observe"])]), [""; 0]);
+    assert_eq!(warnings("kind: memory", &[http(&[""])]), [""; 0]);
+    assert_eq!(warnings(ALL, &[http(&["mode: observe"])]), [""; 0]);
 }
 
 #[test]
@@ -80,23 +74,17 @@ fn the_longest_settle_after_of_all_listeners_counts() {
         http(&["drain_timeout: 2m"]),
         postgres("settle_after: 5m", "db", ""),
     ];
-    assert_warns(&warnings(2, ALL, &listeners), &["listener \"web\"", "up to 338s"]);
+    assert_warns(&warnings(ALL, &listeners), &["listener \"web\"", "up to 338s"]);
 }
 
 #[test]
 fn proof_shortens_the_wait_only_if_all_gates_are_active_and_all_writers_have_it() {
-    let alone = |store, upstream, rule| warnings(2, store, &[postgres(upstream, "db", rule)]);
+    let alone = |store, upstream, rule| warnings(store, &[postgres(upstream, "db", rule)]);
     assert_eq!(alone(ALL, "", ""), [""; 0]);
     assert_warns(&alone(ALL, "", "drain_timeout: 5s"), &["up to 6s"]);
     assert_warns(&alone(ALL, "proof: false", ""), &["listener \"db\""]);
     assert_warns(&alone(ONE, "", ""), &["listener \"db\""]);
-    let beside_http = |resource| {
-        warnings(
-            2,
-            ALL,
-            &[http(&["drain_timeout: 2m"]), postgres("", resource, "")],
-        )
-    };
+    let beside_http = |resource| warnings(ALL, &[http(&["drain_timeout: 2m"]), postgres("", resource, "")]);
     assert_eq!(beside_http("db"), [""; 0]);
     assert_warns(&beside_http("web/0"), &["listener \"db\"", "up to 98s"]);
 }

@@ -11,7 +11,7 @@ fn problems(text: &str) -> Vec<ConfigProblem> {
 fn with_rules(anchors: &str, rules: impl Iterator<Item = String>) -> String {
     let rules: String = rules.map(|rule| format!("      - {rule}\n")).collect();
     format!(
-        "version: 1\n{anchors}\nlisteners:\n  - name: a\n    bind: 127.0.0.1:8080\n    upstream: {{ url: \"http://s\" }}\n    rules:\n{rules}"
+        "{anchors}\nlisteners:\n  - name: a\n    bind: 127.0.0.1:8080\n    upstream: {{ url: \"http://s\" }}\n    rules:\n{rules}"
     )
 }
 
@@ -98,7 +98,7 @@ fn a_report_has_few_and_short_problems() {
     let found = problems("version: \"${LONG}\"\nlisteners: 1");
     let said = &found[0].message;
     assert!(
-        said.len() < 1000 && said.starts_with("version: ") && said.ends_with("it must be 1 or 2"),
+        said.len() < 1000 && said.starts_with("version: ") && said.ends_with("1 or 2, or left out"),
         "{said}"
     );
 }

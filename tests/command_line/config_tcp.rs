@@ -9,8 +9,7 @@ use fencegate::protocols;
 use fencegate::protocols::tcp::{ProxyProtocol, TcpSettings};
 use fencegate::server::admin::EffectiveConfig;
 
-const SMALL: &str = r#"version: 1
-store: { kind: memory }
+const SMALL: &str = r#"store: { kind: memory }
 listeners:
   - name: any
     protocol: tcp
@@ -108,7 +107,7 @@ fn keys_of_another_protocol_are_refused_by_its_name() {
         (
             "bind:",
             "errors: s3\n    bind:",
-            "f:6:5: unknown key \"listeners[0].errors\"; it is for protocol: http, and this listener's is tcp",
+            "f:5:5: unknown key \"listeners[0].errors\"; it is for protocol: http, and this listener's is tcp",
         ),
         (
             "settle_after",
@@ -134,7 +133,7 @@ fn keys_of_another_protocol_are_refused_by_its_name() {
         (
             "settle_after",
             "proxy_protocol: v2, tls: {}, settle_after",
-            "f:7:46: listeners[0].upstream.proxy_protocol can't be v2",
+            "f:6:46: listeners[0].upstream.proxy_protocol can't be v2",
         ),
         (
             "\"tcp://127.0.0.1:7000\"",

@@ -11,7 +11,7 @@ fn parse(protocol: &str, upstream: &str) -> Result<(GateConfig, Vec<ConfigProble
         _ => "match: { database: a }, token: { startup_option: fencegate.token }",
     };
     let text = format!(
-        "version: 1\nstore: {{ kind: memory }}\nlisteners:\n  - name: a\n    protocol: {protocol}\n    \
+        "store: {{ kind: memory }}\nlisteners:\n  - name: a\n    protocol: {protocol}\n    \
          bind: 127.0.0.1:7001\n    upstream: {{ {upstream} }}\n    rules: [{{ name: r, resource: r, {rule} }}]\n"
     );
     fencegate::protocols::parse("f", &text, &|_| None).map_err(|problems| problems.to_string())

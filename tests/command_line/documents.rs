@@ -57,23 +57,6 @@ fn what_is_made_from_the_keys_is_what_is_checked_in() {
 }
 
 #[test]
-fn the_files_that_a_new_user_copies_have_the_newest_version() {
-    let mut files = files_below(&["config", "examples", "packaging"]);
-    files.retain(|path| {
-        path.extension()
-            .is_some_and(|kind| kind == "yaml" || kind == "txt")
-    });
-    assert!(!files.is_empty());
-    let version_1 = Regex::new(r"(?m)^[ #]*version: 1\b").unwrap();
-    for path in files {
-        assert!(
-            !version_1.is_match(&fs::read_to_string(&path).unwrap()),
-            "{path:?}"
-        );
-    }
-}
-
-#[test]
 fn the_reference_has_no_row_twice() {
     let reference = config::reference(protocols::PROTOCOLS);
     let mut rows = HashSet::new();
@@ -150,7 +133,7 @@ fn the_configurations_in_the_documents_are_right() {
     let mut seen = 0;
     for (path, text) in pages::all() {
         for block in pages::blocks(&text) {
-            if block.language == "yaml" && block.text.contains("version: ") {
+            if block.language == "yaml" && block.text.lines().any(|line| line == "listeners:") {
                 let text = block
                     .text
                     .replace("gate.password", password.path().to_str().unwrap());

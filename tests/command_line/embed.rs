@@ -46,7 +46,7 @@ fn an_embedded_gate_begins_no_new_store_while_marks_lie_beside_its_configuration
     assert!(!elsewhere.join("data").exists());
 }
 
-pub fn example() -> Option<PathBuf> {
+fn example() -> Option<PathBuf> {
     let example = Path::new(env!("CARGO_BIN_EXE_fencegate")).with_file_name("examples/embed");
     if !example.exists() {
         skip("the example is not built. Run: cargo build --examples");
@@ -56,7 +56,6 @@ pub fn example() -> Option<PathBuf> {
 }
 
 const RELATIVE_PATH: &str = r#"
-version: 1
 store: { kind: file, path: data }
 listeners:
   - name: files

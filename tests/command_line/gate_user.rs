@@ -120,7 +120,7 @@ impl Site {
         }
         let token_file = token.map(|_| format!(", token_file: {:?}", site.path("token")));
         let text = format!(
-            "version: 2\nstore: {{ path: {:?} }}\nadmin: {{ bind: '127.0.0.1:{}'{} }}\nlisteners:\n\
+            "store: {{ path: {:?} }}\nadmin: {{ bind: '127.0.0.1:{}'{} }}\nlisteners:\n\
              - {{ name: a, bind: '127.0.0.1:{}', upstream: {{ url: 'http://127.0.0.1:2' }}, \
              rules: [{{ name: a, match: {{ path: /a }}, resource: a, token: {{ header: T }} }}] }}\n",
             site.path("marks"),

@@ -120,10 +120,15 @@ fn the_packages_example_is_replaced_and_the_marks_of_its_gate_stay() {
 
 #[test]
 fn the_example_of_an_earlier_package_is_replaced_too() {
-    let Some(host) = Host::new() else { return };
-    let of_0_10_0 = format!("sed -i '/^admin:/d; s/^version: 2$/version: 1/' {FILE}");
-    host.run(&format!("{PACKAGE}; {of_0_10_0}; {INIT}"))
+    let to_0_11_0 = r"s/^store:/version: 2\n&/";
+    let to_0_10_0 = r"s/^store:/version: 1\n&/; /^admin:/d";
+    for change in [to_0_11_0, to_0_10_0] {
+        let Some(host) = Host::new() else { return };
+        host.run(&format!(
+            "{PACKAGE}; sed -i '/^version:/d; {change}' {FILE}; {INIT}"
+        ))
         .assert_success();
+    }
 }
 
 #[test]

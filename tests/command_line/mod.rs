@@ -12,7 +12,7 @@ mod config_tcp;
 mod config_urls;
 mod demo;
 mod documents;
-pub mod embed;
+mod embed;
 mod examples;
 mod gate_user;
 mod history;

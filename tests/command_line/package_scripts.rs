@@ -12,7 +12,7 @@ use crate::harness::backends::run;
 use crate::harness::pages;
 
 #[test]
-fn a_first_installation_has_version_2_and_an_admin_token_of_its_own() {
+fn a_first_installation_has_an_admin_token_of_its_own() {
     let [one, other] = [Machine::new(), Machine::new()];
     for machine in [&one, &other] {
         machine.run("postinst", &["configure", ""]);
@@ -23,7 +23,6 @@ fn a_first_installation_has_version_2_and_an_admin_token_of_its_own() {
     assert_eq!(mode & 0o777, 0o640);
 
     let text = one.read("fencegate.yaml").unwrap();
-    assert!(text.contains("\nversion: 2\n"), "{text}");
     let text = text.replace("/etc/fencegate/", one.path("").to_str().unwrap());
     let (config, warnings) = protocols::parse("fencegate.yaml", &text, &|_| None).unwrap();
     assert!(warnings.is_empty(), "{warnings:?}");

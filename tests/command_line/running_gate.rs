@@ -177,7 +177,7 @@ impl Shared {
             let port = free_port();
 let admin = free_port();
             let text = format!(
-                "version: 1\nstore: {{ path: \"{}/{name}\" }}\nadmin: {{ bind: \"127.0.0.1:{}\" }}\nlisteners:\n\
+                "store: {{ path: \"{}/{name}\" }}\nadmin: {{ bind: \"127.0.0.1:{}\" }}\nlisteners:\n\
                  - {{ name: store, bind: \"127.0.0.1:{port}\", upstream: {{ url: \"http://127.0.0.1:{}\", settle_after: 2s }}, \
                  rules: [{{ name: all, match: {{ path: /a }}, resource: all, token: {{ header: Fencing-Token }} }}] }}\n",
                 self.0.path().display(),

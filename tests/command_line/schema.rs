@@ -51,7 +51,7 @@ fn has_only_keys_of_a_job(yaml: &str) -> bool {
 #[test]
 fn anchors_have_room_at_the_top() {
     assert_eq!(
-        problems(&small_with("version: 1", "version: 1\nx-any: { thing: [1] }")),
+        problems(&format!("x-any: {{ thing: [1] }}\n{SMALL}")),
         [] as [String; 0]
     );
 }
@@ -59,8 +59,7 @@ fn anchors_have_room_at_the_top() {
 #[test]
 fn what_is_wrong_or_not_built_does_not_fit() {
     for (from, to) in [
-        ("version: 1", "version: 3"),
-        ("version: 1\n", ""),
+        ("listeners:", "version: 3\nlisteners:"),
         ("memory", "disk"),
         ("kind: memory", "kind: memory, endpoints: a"),
         ("settle_after: 3s", "settle_after: 3"),
@@ -83,7 +82,7 @@ fn what_is_wrong_or_not_built_does_not_fit() {
         ("path: \"/{b}/{*k}\"", "path: \"/{b}/{*k}\", methods: []"),
         ("path: \"/{b}/{*k}\"", "path: \"/{b}/{*k}\", methods: PUT"),
         ("resource:", "action: perhaps\n        resource:"),
-        ("version: 1", "version: 1\nadmin: { tls: { cert_file: a } }"),
+        ("listeners:", "admin: { tls: { cert_file: a } }\nlisteners:"),
         ("resource:", "allow: { cidr: [everywhere] }\n        resource:"),
         ("name: store", "name: store\n    protocol: tcp"),
     ] {
@@ -133,8 +132,7 @@ fn every_key_says_what_it_means() {
 
 // ---- helpers
 
-const SMALL: &str = r#"version: 1
-store: { kind: memory }
+const SMALL: &str = r#"store: { kind: memory }
 listeners:
   - name: store
     bind: "127.0.0.1:8080"

@@ -9,8 +9,7 @@ use fencegate::{protocols, server};
 
 use crate::harness::gate::{self, Conn, Setup, Stub, program, put};
 
-const CLEAN: &str = r#"version: 1
-store: { kind: etcd, endpoints: ["http://127.0.0.1:2379"], owner_ttl: 60s }
+const CLEAN: &str = r#"store: { kind: etcd, endpoints: ["http://127.0.0.1:2379"], owner_ttl: 60s }
 admin: { bind: "127.0.0.1:9901" }
 log: { level: info, file: /home/me/gate.log }
 reload_on_change: true
@@ -369,7 +368,7 @@ fn a_file_is_read_in_each_encoding_and_between_document_markers() {
             .unwrap_err()
             .to_string();
         assert!(
-            said.contains(":23:1: the configuration is not UTF-16 here"),
+            said.contains(":22:1: the configuration is not UTF-16 here"),
             "{said}"
         );
     }

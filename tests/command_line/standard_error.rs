@@ -31,8 +31,7 @@ fn a_full_disk_under_standard_error_changes_no_exit_code() {
     }
 }
 
-const WARNS: &str = "version: 2
-store: { kind: memory }
+const WARNS: &str = "store: { kind: memory }
 listeners:
   - name: files
     bind: '127.0.0.1:8080'

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{LazyLock, OnceLock};
 
-use crate::databases::client::{Client, Login, Protocol, text};
+use crate::databases::client::{CLOSED, Client, Login, Protocol, text};
 use crate::harness::backends::installed;
 use crate::harness::gate::{Front, Gate, Pki, Setup, TIMEOUT, wait_until};
 use crate::harness::locks::{PASSWORD, Service, oracle_program, postgres_program, remove_at_exit};
@@ -209,6 +209,19 @@ impl Database {
             result,
             &format!("{} fencegate: {reason}", self.pick(state, "45000")),
         );
+    }
+
+    /// Asserts that an outage with this reason has ended the session. PostgreSQL's client gets the gate's error.
+    /// MySQL's client only loses its connection, so the gate's log must have the reason.
+    #[track_caller]
+    pub fn assert_outage<T: Debug>(&self, gate: &Gate, result: Result<T, String>, reason: &str) {
+        match self.protocol {
+            Protocol::Postgres => self.assert_refused(result, reason),
+            Protocol::Mysql => {
+                assert_error(result, CLOSED);
+                gate.wait_for_log(reason);
+            }
+        }
     }
 
     /// A program with the environment that libpq needs to log in with this token.

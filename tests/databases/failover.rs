@@ -242,7 +242,7 @@ fn check_says_what_several_servers_need() {
             _ => "token: { proxy_tlv: 0xE1 }",
         };
         let text = format!(
-            "version: 1\nstore: {{ kind: memory }}\nlisteners:\n- {{ name: a, bind: '127.0.0.1:7000', protocol: {protocol}, \
+            "store: {{ kind: memory }}\nlisteners:\n- {{ name: a, bind: '127.0.0.1:7000', protocol: {protocol}, \
              upstream: {{ {upstream} }}, rules: [{{ name: a, resource: a, {rule} }}] }}\n"
         );
         let path = folder.path().join("fencegate.yaml");

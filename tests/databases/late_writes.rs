@@ -180,7 +180,7 @@ fn lost_response_keeps_new_holders_out_but_not_the_current_one(db: &Database) {
     let mut old = db.holder(&gate, 33);
     let _lock = db.block(&mut old);
     relay.cut(1);
-    db.assert_refused(old.answer(), "upstream-failed");
+    db.assert_outage(&gate, old.answer(), "upstream-failed");
     wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
     db.holder(&gate, 33).run(&insert(33));
     db.assert_refused(db.login(gate.port).token(34).try_open(), "draining");
@@ -206,7 +206,7 @@ fn silent_server_leaves_a_doubt_when_a_new_holder_comes(db: &Database) {
     old.send(&insert(33));
     wait_until("the statement", || relay.is_holding());
     db.assert_refused(db.login(gate.port).token(34).try_open(), "draining");
-    db.assert_refused(old.answer(), "upstream-timeout");
+    db.assert_outage(&gate, old.answer(), "upstream-timeout");
     db.assert_refused(db.login(gate.port).token(34).try_open(), "draining");
 }
 
@@ -226,34 +226,34 @@ fn killed_gate_keeps_its_mark_and_lets_new_holders_wait(db: &Database) {
 
 fn stopped_owner_sends_no_commit_after_another_instance_took_over(db: &Database) {
     let etcd = Etcd::one();
-    let first = instance(db, &etcd.endpoint(0));
+    let first = instance(db, &etcd.endpoint(0)).embedded().start(db.port);
     wait_until_active(&first);
     let mut old = db.holder(&first, 33);
     old.run(&format!("BEGIN; {}", insert(33)));
-    let second = instance(db, &etcd.endpoint(0));
-    db.assert_refused(db.login(second.port).token(34).try_open(), "not-owner");
+    let second = instance(db, &etcd.endpoint(0)).start(db.port);
+    db.assert_outage(&second, db.login(second.port).token(34).try_open(), "not-owner");
     first.signal(libc::SIGSTOP);
     wait_until_active(&second);
     old.send("COMMIT");
     db.holder(&second, 34).run(&insert(34));
     first.signal(libc::SIGCONT);
-    db.assert_refused(old.answer(), "not-owner");
+    db.assert_outage(&first, old.answer(), "not-owner");
     assert_eq!(db.final_writes(), [34]);
 }
 
 fn owner_that_loses_etcd_ends_its_transactions(db: &Database) {
     let etcd = Etcd::one();
     let forwarder = Forwarder::before(etcd.members[0].client_port);
-    let gate = instance(db, &forwarder.endpoint());
+    let gate = instance(db, &forwarder.endpoint()).start(db.port);
     wait_until_active(&gate);
     let (mut idle, mut running) = (db.holder(&gate, 33), db.holder(&gate, 33));
     idle.run(&format!("BEGIN; {}", insert(33)));
     let lock = db.block(&mut running);
     forwarder.set(Mode::Hold);
-    db.assert_refused(running.answer(), "upstream-failed");
+    db.assert_outage(&gate, running.answer(), db.pick("upstream-failed", "not-owner"));
     drop(lock);
     assert!(db.final_writes().is_empty());
-    db.assert_refused(idle.ask("COMMIT"), "not-owner");
+    db.assert_outage(&gate, idle.ask("COMMIT"), "not-owner");
 }
 
 fn wrong_password_raises_nothing(db: &Database) {
@@ -327,13 +327,12 @@ fn impatient(setup: Setup, port: u16) -> Gate {
 }
 
 /// With proof, the next owner would end the sessions, and this instance would have nothing left to refuse.
-fn instance(db: &Database, endpoint: &str) -> Gate {
+fn instance(db: &Database, endpoint: &str) -> Setup {
     let store = format!("{{ kind: etcd, endpoints: [{endpoint:?}], prefix: /test/, owner_ttl: 4s }}");
     Setup {
         store,
         ..db.setup("").settle_after("1s").upstream("proof: false")
     }
-    .start(db.port)
 }
 
 fn wait_until_active(gate: &Gate) {

@@ -120,7 +120,7 @@ impl Scene<'_> {
         wait_until("the session's record", || self.count("session:") == 1);
         self.to_etcd.set(Mode::Cut);
         self.relay.cut(1);
-        self.db.assert_refused(old.answer(), "upstream-failed");
+        self.db.assert_outage(gate, old.answer(), "upstream-failed");
         wait_for_metric(gate, "fencegate_in_doubt_writes", &[], 0.0);
         self.db.wait_until_blocked();
         lock

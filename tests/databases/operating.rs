@@ -1,14 +1,14 @@
 //! The operator's view: reloads, stops, metrics, events, `explain`, and mistakes in the configuration.
 
 use std::io::{BufRead, BufReader};
-use std::net::TcpStream;
 use std::process::Command;
 
 use crate::databases::client::{FLUSH, SYNC, extended};
 use crate::databases::database::{BLOCKED, Database, assert_error, insert, output};
 use crate::harness::gate::sessions::wait_for_metric;
-use crate::harness::gate::{Conn, program, wait_until};
+use crate::harness::gate::{Conn, program};
 use crate::harness::pages::{blocks, page, section};
+use crate::harness::ports::free_port;
 
 for_both!(
     open_session_falls_under_reloaded_rules,
@@ -20,7 +20,7 @@ for_both!(
     clean_stop_waits_for_a_statement_and_leaves_no_doubt,
     stop_goes_on_serving_while_a_transaction_is_open,
     raise_and_refusal_appear_in_metrics_and_events,
-    client_learns_that_the_server_is_unreachable,
+    server_that_is_unreachable_is_an_outage,
 );
 
 fn open_session_falls_under_reloaded_rules(db: &Database) {
@@ -139,12 +139,10 @@ fn clean_stop_waits_for_a_statement_and_leaves_no_doubt(db: &Database) {
     let (mut idle, mut running) = (db.holder(&gate, 33), db.holder(&gate, 33));
     idle.run(&insert(33));
     let lock = db.block(&mut running);
-    gate.signal(libc::SIGTERM);
-    wait_until("a closed listener", || {
-        TcpStream::connect(("127.0.0.1", gate.port)).is_err()
-    });
+    gate.begin_patient_stop();
     drop(lock);
     running.answer().unwrap();
+    drop((idle, running));
     assert!(gate.wait().success());
     gate.start();
     db.holder(&gate, 34).run(&insert(34));
@@ -155,11 +153,11 @@ fn stop_goes_on_serving_while_a_transaction_is_open(db: &Database) {
     let mut gate = setup.start(db.port);
     let mut open = db.holder(&gate, 33);
     open.run(&format!("BEGIN; {}", insert(33)));
-    gate.signal(libc::SIGTERM);
-    gate.wait_for_log("goes on serving");
+    gate.begin_patient_stop();
     let mut other = db.holder(&gate, 33);
     other.run(&insert(33));
     open.run("COMMIT");
+    drop((open, other));
     assert!(gate.wait().success());
 }
 
@@ -191,11 +189,12 @@ fn raise_and_refusal_appear_in_metrics_and_events(db: &Database) {
     );
 }
 
-fn client_learns_that_the_server_is_unreachable(db: &Database) {
-    let gate = db.setup("").start(1);
-    assert_error(
+fn server_that_is_unreachable_is_an_outage(db: &Database) {
+    let gate = db.setup("").start(free_port());
+    db.assert_outage(
+        &gate,
         db.login(gate.port).token(1).try_open(),
-        "fencegate: upstream-unreachable",
+        "upstream-unreachable",
     );
 }
 

@@ -1,26 +1,13 @@
-//! With `version: 2`, a client of MySQL sees an outage as a lost connection. Pools retry that, and not error 1644.
+//! A client of MySQL sees an outage as a lost connection. Pools retry that, and not error 1644.
 
 use crate::databases::client::CLOSED;
 use crate::databases::database::{Database, assert_error, insert, raise};
-use crate::harness::ports::free_port;
-
-#[test]
-fn a_server_that_is_down_is_a_lost_connection_only_with_version_2() {
-    let db = Database::mysql();
-    let [old, new] = [1, 2].map(|version| db.setup("").version(version).start(free_port()));
-    assert_error(
-        db.login(old.port).token(1).ask("SELECT 1"),
-        "upstream-unreachable",
-    );
-    assert_error(db.login(new.port).token(1).ask("SELECT 1"), CLOSED);
-    new.wait_for_log("upstream-unreachable");
-}
 
 #[test]
 fn a_lost_response_is_a_lost_connection() {
     let db = Database::mysql();
     let relay = db.relay();
-    let gate = db.setup("").version(2).start(relay.port);
+    let gate = db.setup("").start(relay.port);
     let mut client = db.holder(&gate, 1);
     let _latch = db.block(&mut client);
     relay.cut(1);
@@ -31,7 +18,7 @@ fn a_lost_response_is_a_lost_connection() {
 #[test]
 fn a_stop_delivers_the_response_that_it_owes_and_then_only_closes() {
     let db = Database::mysql();
-    let mut gate = db.setup("missing: pass").version(2).start(db.port);
+    let mut gate = db.setup("missing: pass").start(db.port);
     let mut client = db.login(gate.port).open();
     let latch = db.block(&mut client);
     gate.signal(libc::SIGTERM);
@@ -46,7 +33,7 @@ fn a_stop_delivers_the_response_that_it_owes_and_then_only_closes() {
 #[test]
 fn a_refusal_of_a_token_stays_an_error() {
     let db = Database::mysql();
-    let gate = db.setup("").version(2).start(db.port);
+    let gate = db.setup("").start(db.port);
     let mut old = db.holder(&gate, 1);
     raise(&gate, 2);
     db.assert_refused(old.ask(&insert(1)), "stale-token");

@@ -1,4 +1,4 @@
-//! With `version: 2`, a stop waits for open transactions and for the sessions of present holders.
+//! A stop waits for open transactions and for the sessions of present holders.
 
 use std::net::TcpStream;
 use std::thread::sleep;
@@ -20,12 +20,7 @@ for_both!(
 );
 
 fn patient(setup: Setup) -> Setup {
-    setup.version(2).settle_after("2s").top("shutdown_timeout: 10m")
-}
-
-fn begin_stop(gate: &Gate) {
-    gate.signal(libc::SIGTERM);
-    gate.wait_for_log("the stop waits for a session");
+    setup.settle_after("2s").top("shutdown_timeout: 10m")
 }
 
 fn is_listening(gate: &Gate) -> bool {
@@ -35,7 +30,7 @@ fn is_listening(gate: &Gate) -> bool {
 fn idle_holder_goes_on_and_the_log_names_it(db: &Database) {
     let mut gate = patient(db.setup("")).start(db.port);
     let mut holder = db.holder(&gate, 33);
-    begin_stop(&gate);
+    gate.begin_patient_stop();
     let log = gate.log();
     let line = log.lines().find(|line| line.contains("waits for a session"));
     for part in ["127.0.0.1", "job", "db", "33"] {
@@ -55,7 +50,7 @@ fn transaction_is_waited_for_and_an_idle_pool_is_not(db: &Database) {
     let mut gate = patient(db.pooled_setup("missing: pass")).start(db.port);
     let [_idle, mut unlocked] = [(); 2].map(|()| db.login(gate.port).open());
     let mut locked = db.begin(&gate, "a", 33);
-    begin_stop(&gate);
+    gate.begin_patient_stop();
     unlocked.run("SELECT 1");
     unlocked.run("BEGIN");
     locked.run(&format!("{}; COMMIT", insert(33)));
@@ -68,7 +63,7 @@ fn transaction_is_waited_for_and_an_idle_pool_is_not(db: &Database) {
 fn new_holder_gets_in_and_does_not_extend_the_wait(db: &Database) {
     let mut gate = patient(db.setup("")).start(db.port);
     let mut old = db.holder(&gate, 33);
-    begin_stop(&gate);
+    gate.begin_patient_stop();
     let mut new = db.holder(&gate, 34);
     new.run(&format!("BEGIN; {}; COMMIT; BEGIN", insert(34)));
     assert!(old.ask(&insert(33)).is_err());
@@ -79,7 +74,7 @@ fn new_holder_gets_in_and_does_not_extend_the_wait(db: &Database) {
 fn later_session_of_a_present_holder_is_waited_for(db: &Database) {
     let mut gate = patient(db.setup("")).start(db.port);
     let first = db.holder(&gate, 33);
-    begin_stop(&gate);
+    gate.begin_patient_stop();
     let mut second = db.holder(&gate, 33);
     drop(first);
     sleep(Duration::from_millis(3500));
@@ -109,13 +104,13 @@ fn second_signal_ends_the_wait_cleanly(db: &Database) {
     let mut gate = patient(db.setup("")).start(db.port);
     let mut holder = db.holder(&gate, 33);
     holder.run(&format!("BEGIN; {}", insert(33)));
-    begin_stop(&gate);
+    gate.begin_patient_stop();
     assert_eq!(gate.stop(), Some(0));
     assert!(db.final_writes().is_empty());
 }
 
 fn wait_ends_in_time_for_a_clean_stop(db: &Database) {
-    let setup = db.pooled_setup("").version(2).settle_after("10m");
+    let setup = db.pooled_setup("").settle_after("10m");
     let mut gate = setup.top("shutdown_timeout: 604s").start(db.port);
     let mut holder = db.begin(&gate, "a", 33);
     holder.run(&insert(33));
@@ -129,12 +124,12 @@ fn stopping_gate_takes_new_clients_only_while_no_other_gate_does() {
     let start = || active_gate(&db, patient(db.setup("")), &etcd.endpoint(0), "30s");
     let (mut first, mut second) = (start(), start());
     let (mut at_first, at_second) = (db.holder(&first, 33), db.holder(&second, 33));
-    begin_stop(&first);
+    first.begin_patient_stop();
     wait_until("a closed port", || !is_listening(&first));
     assert!(!is_ready(&first, "") && !is_ready(&first, "?unfenced"));
     at_first.run(&insert(1));
 
-    begin_stop(&second);
+    second.begin_patient_stop();
     for gate in [&first, &second] {
         wait_until("a gate that serves again", || is_ready(gate, ""));
         db.holder(gate, 33).run(&insert(2));

@@ -47,7 +47,7 @@ fn new_holder_at_another_active_gate_ends_a_lost_session_and_one_of_a_killed_gat
         });
         gate
     });
-    let lock = lose_answer(db, &relay, db.holder(&one, 33));
+    let lock = lose_answer(db, &one, &relay, db.holder(&one, 33));
     let mut new = db.holder(&other, 34);
     drop(lock);
     assert_eq!(new.run(LATCH), ["0"]);
@@ -64,7 +64,7 @@ fn new_holder_at_another_active_gate_ends_a_lost_session_and_one_of_a_killed_gat
 fn lost_statement_is_ended_by_the_new_holder(db: &Database) {
     let relay = db.relay();
     let gate = db.setup("").start(relay.port);
-    let lock = lose_answer(db, &relay, db.holder(&gate, 33));
+    let lock = lose_answer(db, &gate, &relay, db.holder(&gate, 33));
     let mut new = db.holder(&gate, 34);
     drop(lock);
     assert_eq!(new.run(LATCH), ["0"]);
@@ -74,7 +74,7 @@ fn lost_statement_is_ended_by_the_new_holder(db: &Database) {
 fn lost_statement_is_ended_by_the_gates_user(db: &Database) {
     let relay = db.relay();
     let gate = with_user(db.setup("")).start(relay.port);
-    let lock = lose_answer(db, &relay, db.holder(&gate, 33));
+    let lock = lose_answer(db, &gate, &relay, db.holder(&gate, 33));
     raise(&gate, 34);
     drop(lock);
     assert_eq!(db.direct().run(LATCH), ["0"]);
@@ -83,7 +83,7 @@ fn lost_statement_is_ended_by_the_gates_user(db: &Database) {
 fn lost_statement_is_ended_by_a_new_transaction(db: &Database) {
     let relay = db.relay();
     let gate = db.pooled_setup("").start(relay.port);
-    let lock = lose_answer(db, &relay, db.begin(&gate, "a", 33));
+    let lock = lose_answer(db, &gate, &relay, db.begin(&gate, "a", 33));
     let mut new = db.begin(&gate, "a", 34);
     drop(lock);
     new.run(&format!("{}; COMMIT", insert(34)));
@@ -105,7 +105,7 @@ fn statement_of_a_killed_gate_is_ended_and_no_other_session(db: &Database) {
 fn session_that_was_never_seen_to_end_outlasts_a_clean_stop(db: &Database) {
     let relay = db.relay();
     let mut gate = db.setup("").settle_after("1s").start(relay.port);
-    let lock = lose_answer(db, &relay, db.holder(&gate, 33));
+    let lock = lose_answer(db, &gate, &relay, db.holder(&gate, 33));
     wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 0.0);
     for _ in 0..2 {
         assert_eq!(gate.stop(), Some(0));
@@ -121,7 +121,7 @@ fn session_that_the_gates_user_can_not_see_is_ended_by_a_late_holder(db: &Databa
     let setup = db.setup("").settle_after("1s").upstream("username: unknown");
     let password = format!("password_file: {:?}", PKI.path("password"));
     let gate = setup.upstream(&password).start(relay.port);
-    let lock = lose_answer(db, &relay, db.holder(&gate, 33));
+    let lock = lose_answer(db, &gate, &relay, db.holder(&gate, 33));
     gate.wait_for_log("there is no proof");
     wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 0.0);
     let mut new = db.holder(&gate, 34);
@@ -186,7 +186,7 @@ fn session_that_is_seen_alive_outlasts_settle_after(db: &Database) {
 fn new_session_shows_no_trace_of_the_gates_questions(db: &Database) {
     let relay = db.relay();
     let gate = db.setup("").start(relay.port);
-    let _lock = lose_answer(db, &relay, db.holder(&gate, 33));
+    let _lock = lose_answer(db, &gate, &relay, db.holder(&gate, 33));
     let questions = db.pick(
         "SELECT concat(count(*), current_user, now() = statement_timestamp()) FROM pg_prepared_statements",
         "SELECT concat(ROW_COUNT(), @@error_count); SHOW WARNINGS",
@@ -352,10 +352,10 @@ fn assert_kept_out(db: &Database, gate: &Gate, login: &Login, why: &str) {
 }
 
 /// Breaks the connection while the server runs a statement. That waits until the returned session is dropped.
-fn lose_answer(db: &Database, relay: &Relay, mut old: Client) -> Client {
+fn lose_answer(db: &Database, gate: &Gate, relay: &Relay, mut old: Client) -> Client {
     let lock = db.block(&mut old);
     relay.cut(1);
-    db.assert_refused(old.answer(), "upstream-failed");
+    db.assert_outage(gate, old.answer(), "upstream-failed");
     lock
 }
 

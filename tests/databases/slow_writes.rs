@@ -75,34 +75,27 @@ fn a_slow_write_to_redis_counts_without_proof_and_a_pop_that_waits_does_not() {
 
 #[test]
 fn a_slow_write_over_http_counts_and_slow_reads_and_slow_clients_do_not() {
-    for version in [1, 2] {
-        let (_stub, gate) = start_with(
-            Setup::default()
-                .version(version)
-                .front(Front::Http1)
-                .settle_after(SETTLE_AFTER),
-        );
-        gate.send(put("/a/1", 33)).assert_ok();
-        let [mut read, mut upload, mut download] = [(); 3].map(|()| Conn::open(gate.port));
-        read.send(
-            ask("GET", "/a/1")
-                .token(33)
-                .field("x-stub-answer-delay", 4)
-                .bytes(),
-        );
-        download.send(put("/a/2", 33).field("x-stub-answer-size", 20_000_000).bytes());
-        let request = put("/a/3", 33).bytes();
-        let (start, end) = request.split_at(request.len() - 1);
-        upload.send(start);
-        sleep(LONGER);
-        upload.send(end);
-        for mut client in [read, upload, download] {
-            client.reply().assert_ok();
-        }
-        assert_told(&gate, false);
-        gate.send(put("/a/1", 33).field("x-stub-delay", 4)).assert_ok();
-        assert_told(&gate, true);
+    let (_stub, gate) = start_with(Setup::default().front(Front::Http1).settle_after(SETTLE_AFTER));
+    gate.send(put("/a/1", 33)).assert_ok();
+    let [mut read, mut upload, mut download] = [(); 3].map(|()| Conn::open(gate.port));
+    read.send(
+        ask("GET", "/a/1")
+            .token(33)
+            .field("x-stub-answer-delay", 4)
+            .bytes(),
+    );
+    download.send(put("/a/2", 33).field("x-stub-answer-size", 20_000_000).bytes());
+    let request = put("/a/3", 33).bytes();
+    let (start, end) = request.split_at(request.len() - 1);
+    upload.send(start);
+    sleep(LONGER);
+    upload.send(end);
+    for mut client in [read, upload, download] {
+        client.reply().assert_ok();
     }
+    assert_told(&gate, false);
+    gate.send(put("/a/1", 33).field("x-stub-delay", 4)).assert_ok();
+    assert_told(&gate, true);
 }
 
 #[test]
@@ -121,7 +114,7 @@ fn the_warning_has_the_longest_time() {
     gate.wait_for_log(&subject);
 }
 
-/// With the defaults of version 1, no response comes later than `settle_after`.
+/// If only `response_timeout` is set, no response comes later than `settle_after`.
 #[test]
 fn a_write_counts_if_response_timeout_ends_it() {
     let impatient = |setup: Setup| setup.settle_after("").upstream("response_timeout: 3s");

@@ -28,7 +28,11 @@ fn listener_with_tls_refuses_plain_clients(db: &Database) {
 fn server_with_an_unknown_certificate_gets_no_login(db: &Database) {
     let strangers = Pki::new();
     let gate = db.setup("").upstream(&strangers.upstream()).start(db.port);
-    assert_error(db.login(gate.port).token(1).try_open(), "fencegate: upstream-");
+    db.assert_outage(
+        &gate,
+        db.login(gate.port).token(1).try_open(),
+        "upstream-unreachable",
+    );
 }
 
 fn url_alone_turns_tls_on_and_its_spelling_ends_no_session(db: &Database) {
@@ -51,7 +55,11 @@ fn url_alone_turns_tls_on_and_its_spelling_ends_no_session(db: &Database) {
     let strangers = Pki::new();
     gate.setup.url = url(&strangers);
     gate.reload();
-    assert_error(db.login(gate.port).token(34).try_open(), "fencegate: upstream-");
+    db.assert_outage(
+        &gate,
+        db.login(gate.port).token(34).try_open(),
+        "upstream-unreachable",
+    );
 }
 
 fn old_holder_is_stopped_over_tls_to_the_server(db: &Database) {

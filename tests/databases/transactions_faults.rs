@@ -25,7 +25,7 @@ fn lost_commit_keeps_only_its_own_resource_in_doubt(db: &Database) {
     wait_until("the COMMIT", || relay.is_holding());
     relay.cut(1);
     relay.calm();
-    db.assert_refused(old.answer(), "upstream-failed");
+    db.assert_outage(&gate, old.answer(), "upstream-failed");
     wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
     let mut new = db.login(gate.port).open();
     db.assert_refused(new.ask(&format!("BEGIN; {}", db.present("a", 34))), "draining");
@@ -56,7 +56,7 @@ fn silent_server_ends_the_connection_and_leaves_a_doubt(db: &Database) {
     wait_until("the COMMIT", || relay.is_holding());
     let mut new = db.login(gate.port).open();
     new.send(&format!("BEGIN; {}", db.present("a", 34)));
-    db.assert_refused(old.answer(), "upstream-timeout");
+    db.assert_outage(&gate, old.answer(), "upstream-timeout");
     wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
 }
 
@@ -76,7 +76,7 @@ fn owner_that_loses_etcd_ends_its_connections(db: &Database) {
     open.run(&insert(33));
     forwarder.set(Mode::Hold);
     assert!(db.final_writes().is_empty());
-    db.assert_refused(open.ask("COMMIT"), "not-owner");
-    db.assert_refused(idle.ask("SELECT 1"), "not-owner");
+    db.assert_outage(&gate, open.ask("COMMIT"), "not-owner");
+    db.assert_outage(&gate, idle.ask("SELECT 1"), "not-owner");
     assert!(db.login(gate.port).try_open().is_err());
 }

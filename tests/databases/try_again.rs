@@ -45,7 +45,7 @@ fn committed_write_without_a_fence_is_unknown_if_its_response_is_lost(db: &Datab
             wait_until("the row", || db.writes().len() > rows);
             relay.cut(1);
             relay.calm();
-            db.assert_refused(client.answer(), "upstream-failed");
+            db.assert_outage(&gate, client.answer(), "upstream-failed");
         }
     }
 }
@@ -56,7 +56,7 @@ fn running_write_without_a_fence_is_unknown_after_a_stop(db: &Database) {
         let mut client = db.login(gate.port).open();
         let latch = db.block(&mut client);
         gate.signal(libc::SIGTERM);
-        db.assert_refused(client.answer(), "upstream-failed");
+        db.assert_outage(&gate, client.answer(), db.pick("upstream-failed", "draining"));
         drop(latch);
         db.final_writes();
     }
@@ -78,7 +78,7 @@ fn procedure_that_has_committed_a_part_is_unknown_after_a_stop(db: &Database) {
     let mut holder = db.holder(&gate, 33);
     let _latch = call_procedure(db, &mut holder);
     gate.signal(libc::SIGTERM);
-    db.assert_refused(holder.answer(), "upstream-failed");
+    db.assert_outage(&gate, holder.answer(), db.pick("upstream-failed", "draining"));
     assert_eq!(db.writes(), [33]);
 }
 

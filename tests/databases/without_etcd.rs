@@ -32,7 +32,6 @@ fn with_etcd(setup: Setup, endpoints: &str, owner_ttl: &str) -> Setup {
 
 fn mixed(db: &Database) -> Setup {
     db.pooled_setup("missing: pass, drain_timeout: 10m")
-        .version(2)
         .settle_after("2s")
 }
 
@@ -161,17 +160,14 @@ fn connection_outlives_the_retirement_of_its_gate() {
 }
 
 #[test]
-fn version_1_and_a_standby_serve_nothing_without_the_lease() {
+fn a_standby_serves_nothing_without_the_lease() {
     let (db, (_etcd, way)) = (Database::postgres(), etcd_behind_a_forwarder());
     way.set(Mode::Cut);
     let mut one_active = with_etcd(mixed(&db), &way.endpoint(), "30s");
-    let version_1 = one_active.clone().version(1);
     one_active.store = one_active.store.replace("active: all", "active: one");
-    for setup in [version_1, one_active] {
-        let gate = setup.start(db.port);
-        db.assert_refused(db.login(gate.port).ask("SELECT 1"), "not-owner");
-        assert!(!is_ready(&gate, "?unfenced"));
-    }
+    let gate = one_active.start(db.port);
+    db.assert_refused(db.login(gate.port).ask("SELECT 1"), "not-owner");
+    assert!(!is_ready(&gate, "?unfenced"));
 }
 
 #[test]

@@ -159,7 +159,7 @@ impl Gate {
         let [listen, admin] = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
         let path = folder.path().display();
         let text = format!(
-            "version: 1\nstore: {{ kind: {store}{} }}\nadmin: {{ bind: \"{admin}\" }}\nlog: {{ level: warn }}\ndrain_delay: 0s\n\
+            "store: {{ kind: {store}{} }}\nadmin: {{ bind: \"{admin}\" }}\nlog: {{ level: warn }}\ndrain_delay: 0s\n\
              shutdown_timeout: 10s\nlisteners:\n  - name: objects\n    bind: \"{listen}\"\n    \
              upstream: {{ url: \"http://{}\", settle_after: 60s, response_timeout: 60s }}\n    rules:\n{}",
             if store == "file" {

@@ -173,7 +173,7 @@ fn after_a_kill_only_new_holders_of_that_gates_resources_wait() {
 #[test]
 fn a_frozen_gate_is_retired_finishes_no_old_write_and_comes_back() {
     let (etcd, stub) = (Etcd::one(), Stub::start());
-    let frozen = start(setup(&etcd.endpoints(), "all", BRIEF), &stub);
+    let frozen = start(setup(&etcd.endpoints(), "all", BRIEF).embedded(), &stub);
     let gate = start(setup(&etcd.endpoints(), "all", CALM), &stub);
     insist(&frozen, "/orders/1", 4).assert_ok();
     let mut upload = Conn::open(frozen.port);
@@ -196,7 +196,9 @@ fn a_gate_that_was_retired_by_mistake_ends_the_wait_for_itself_when_it_is_back()
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let network = Forwarder::before(port_of(&etcd.endpoint(0)));
     let paused = start(
-        setup(&[network.endpoint()], "all", BRIEF).settle_after("600s"),
+        setup(&[network.endpoint()], "all", BRIEF)
+            .settle_after("600s")
+            .embedded(),
         &stub,
     );
     let gate = start(setup(&etcd.endpoints(), "all", CALM), &stub);

@@ -263,8 +263,9 @@ fn a_stop_waits_for_what_is_in_flight() {
         .send(head("PUT", "/users/1", Some(5), Some(2), &[]))
         .send("h");
     stub.wait_for_head(5);
+    gate.begin_patient_stop();
+    // This ends only the wait for the holders.
     gate.signal(libc::SIGTERM);
-    gate.wait_for_log("stopping");
     wait_until("a closed listener", || Conn::try_open(gate.port).is_err());
     upload.send("i");
     let reply = upload.reply();
@@ -288,12 +289,13 @@ fn a_stop_that_runs_out_of_time_is_unclean() {
 }
 
 #[test]
-fn a_second_signal_ends_an_orderly_stop() {
+fn a_third_signal_ends_an_orderly_stop() {
     let (stub, mut gate) = settling("500ms");
     let old = put("/orders/1", 33).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(33);
+    gate.begin_patient_stop();
     gate.signal(libc::SIGTERM);
-    gate.wait_for_log("stopping");
+    gate.wait_for_log("no longer waiting for sessions");
     assert_eq!(gate.stop(), Some(1));
     assert!(old.join().unwrap().is_err());
     stub.release("old");

@@ -168,9 +168,8 @@ fn allow_can_name_certificates() {
 fn check_refuses_an_open_listener_and_wrong_keys() {
     let secrets = Secrets::folder();
     let problems = |key: &str| {
-        let text = format!(
-            "version: 1\nlisteners: [{{ name: a, bind: '0.0.0.0:1', upstream: {{ url: 'http://a', {key} }} }}]"
-        );
+        let text =
+            format!("listeners: [{{ name: a, bind: '0.0.0.0:1', upstream: {{ url: 'http://a', {key} }} }}]");
         fencegate::protocols::parse("a.yaml", &text, &|_| None)
             .err()
             .map(|problems| problems.to_string())

@@ -1,4 +1,4 @@
-//! With `version: 2`, the gate waits for a store that works long on one request.
+//! The gate waits for a store that works long on one request.
 
 use std::sync::mpsc::channel;
 
@@ -11,21 +11,20 @@ use crate::harness::gate::{
 };
 
 fn setup() -> Setup {
-    Setup::default().version(2).front(Front::Http1)
+    Setup::default().front(Front::Http1)
 }
 
 #[test]
-fn the_defaults_of_the_two_times_follow_the_version_also_at_a_reload() {
+fn the_defaults_of_the_two_times_follow_each_other_also_at_a_reload() {
     let (_stub, mut gate) = start_with(setup());
-    for (version, written, expected, warns) in [
-        (1, ["", ""], ["60s", "60s"], false),
-        (2, ["", ""], ["1h", "60s"], false),
-        (2, ["7s", ""], ["7s", "7s"], false),
-        (2, ["", "90s"], ["1h", "90s"], false),
-        (2, ["", "7s"], ["1h", "7s"], true),
-        (2, ["100s", "90s"], ["100s", "90s"], true),
+    for (written, expected, warns) in [
+        (["", ""], ["1h", "60s"], false),
+        (["7s", ""], ["7s", "7s"], false),
+        (["", "90s"], ["1h", "90s"], false),
+        (["", "7s"], ["1h", "7s"], true),
+        (["100s", "90s"], ["100s", "90s"], true),
     ] {
-        gate.setup = setup().version(version).settle_after(written[1]);
+        gate.setup = setup().settle_after(written[1]);
         let timeout = (!written[0].is_empty()).then(|| format!("response_timeout: {}", written[0]));
         gate.setup.upstream.extend(timeout);
         gate.reload();
@@ -37,7 +36,6 @@ fn the_defaults_of_the_two_times_follow_the_version_also_at_a_reload() {
         );
         let (_, said) = gate.command("check");
         assert_eq!(said.contains("settle_after is less"), warns, "{said}");
-        assert_eq!(said.contains("`version: 2`"), version == 1, "{said}");
     }
 }
 

@@ -97,7 +97,7 @@ fn a_plus_in_the_query_is_fenced_as_a_space_and_as_a_plus() {
 fn a_feed_that_passes_delays_no_holder_and_ends_with_its_client() {
     for beats in [true, false] {
         let (port, ends) = store_with_feeds(beats);
-        let gate = Setup::rules(RULES).version(2).start(port);
+        let gate = Setup::rules(RULES).start(port);
         let client = begin_feed(&gate, "/a/_changes");
         gate.send(put("/a/1", 34)).assert_ok();
         drop(client);
@@ -110,7 +110,7 @@ fn a_fenced_write_without_its_client_is_awaited_and_named() {
     for beats in [true, false] {
         let (port, _ends) = store_with_feeds(beats);
         let rules = RULES.replace("name: data,", "name: data, drain_timeout: 1s,");
-        let gate = Setup::rules(&rules).version(2).start(port);
+        let gate = Setup::rules(&rules).start(port);
         drop(begin_feed(&gate, "/a/_other?key=secret"));
         gate.wait_for_log("the client of a write has left");
         let refusal = gate.send(put("/a/1", 34));
@@ -128,9 +128,7 @@ fn a_fenced_write_without_its_client_is_awaited_and_named() {
 #[test]
 fn a_write_is_no_longer_named_after_its_response() {
     let store = TcpListener::bind("127.0.0.1:0").unwrap();
-    let gate = Setup::rules(RULES)
-        .version(2)
-        .start(store.local_addr().unwrap().port());
+    let gate = Setup::rules(RULES).start(store.local_addr().unwrap().port());
     let mut client = Conn::open(gate.port);
     client.send(put("/a/1", 33).bytes());
     let mut at_store = loop {

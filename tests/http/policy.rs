@@ -355,7 +355,7 @@ fn the_admin_token_is_shown_nowhere() {
         .unwrap();
     assert_eq!(checked.status.code(), Some(2));
     printed += &String::from_utf8(checked.stderr).unwrap();
-    assert!(printed.contains("fencegate.yaml:3:"), "{printed}");
+    assert!(printed.contains("fencegate.yaml:2:"), "{printed}");
     assert!(printed.contains("must hold one line"), "{printed}");
     for secret in [TOKEN, "a-wrong-guess", "of-a-client"] {
         assert!(!printed.contains(secret), "{secret}: {printed}");

@@ -24,7 +24,6 @@ fn setup_of_the_manual(etcd: &Etcd) -> Setup {
         ..Setup::rules(&rule_with(RULE, &line("drain_timeout")))
     };
     setup
-        .version(value("version").parse().unwrap())
         .settle_after(value("settle_after"))
         .upstream(&line("response_timeout"))
 }

@@ -86,7 +86,7 @@ fn a_hangup_reloads_and_so_does_a_changed_file_where_that_is_wanted() {
     gate.wait_for_log("the configuration was read again");
     gate.send(put("/b", 5)).assert_ok();
 
-    change(&gate, "version: 1", "version: 1\nreload_on_change: true");
+    change(&gate, "listeners:", "reload_on_change: true\nlisteners:");
     reload_ok(&gate);
     change(&gate, "path: \"/{bucket}\"", "path: \"/{bucket}/{*key}\"");
     wait_until("the reload of the changed file", || {

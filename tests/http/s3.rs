@@ -174,7 +174,7 @@ fn errors_for_s3_without_the_key_get_a_warning() {
 fn the_domains_may_be_left_out_and_no_rule_may_ask_for_a_bucket_in_the_host() {
     let read = |s3: &str, host: &str| {
         let text = format!(
-            "version: 1\nlisteners:\n  - {{ name: a, bind: '127.0.0.1:1', s3: {s3}, upstream: {{ url: 'http://a:2' }}, \
+            "listeners:\n  - {{ name: a, bind: '127.0.0.1:1', s3: {s3}, upstream: {{ url: 'http://a:2' }}, \
              rules: [{{ name: r, match: {{ host: '{host}' }}, resource: r, token: {{ header: T }} }}] }}"
         );
         fencegate::protocols::parse("gate.yaml", &text, &|_| None)

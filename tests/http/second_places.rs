@@ -172,7 +172,7 @@ fn path_from_needs_one_field_and_a_prefix_that_fits() {
         ("query: a, prefix: '/api/files/{folder}'", "without a capture"),
     ] {
         let text = format!(
-            "version: 1\nlisteners:\n  - name: a\n    bind: '127.0.0.1:1'\n    upstream: {{ url: 'http://a:2' }}\n    rules:{}",
+            "listeners:\n  - name: a\n    bind: '127.0.0.1:1'\n    upstream: {{ url: 'http://a:2' }}\n    rules:{}",
             moving(keys)
         );
         let problems = fencegate::protocols::parse("gate.yaml", &text, &|_| None)

@@ -3,6 +3,7 @@
 //! take effect after a newer one (rule S13, `contributing/design.md`). Some tests measure waiting times,
 //! with generous upper bounds.
 
+use std::os::unix::process::ExitStatusExt;
 use std::time::{Duration, Instant};
 
 use crate::harness::etcd::{Etcd, Forwarder, Mode, wait_for};
@@ -78,10 +79,21 @@ impl Pair {
         Pair::before(etcd, &endpoints)
     }
 
+    /// The first gate is embedded, because `serve` would not wake up.
+    fn that_survives_a_pause() -> Pair {
+        let etcd = Etcd::one();
+        let first = setup(&etcd.endpoints()).embedded();
+        Pair::with_first(etcd, first)
+    }
+
     /// The first gate connects to etcd at these endpoints.
     fn before(etcd: Etcd, endpoints: &[String]) -> Pair {
+        Pair::with_first(etcd, setup(endpoints))
+    }
+
+    fn with_first(etcd: Etcd, first: Setup) -> Pair {
         let stub = Stub::start();
-        let first = setup(endpoints).start(stub.port);
+        let first = first.start(stub.port);
         wait_active(&first);
         let second = setup(&etcd.endpoints()).start(stub.port);
         Pair {
@@ -221,7 +233,7 @@ fn a_stop_in_order_hands_over_at_once_and_nothing_waits() {
 
 #[test]
 fn stopped_in_the_middle_of_an_upload_and_woken_after_the_next_owners_write_it_sends_nothing() {
-    let pair = Pair::start();
+    let pair = Pair::that_survives_a_pause();
     let mut upload = Conn::open(pair.first.port);
     upload
         .send(head("PUT", "/orders/1", Some(5), Some(1000), &[]))
@@ -251,7 +263,7 @@ fn stopped_in_the_middle_of_an_upload_and_woken_after_the_next_owners_write_it_s
 
 #[test]
 fn woken_after_the_next_owners_write_it_does_not_finish_an_upload_that_has_committed_early() {
-    let pair = Pair::start();
+    let pair = Pair::that_survives_a_pause();
     let kinds = [
         ("Content-Range", "bytes 0-999/2000"),
         ("Content-Type", "application/json"),
@@ -283,7 +295,7 @@ fn woken_after_the_next_owners_write_it_does_not_finish_an_upload_that_has_commi
 
 #[test]
 fn stopped_with_a_write_on_its_way_it_tells_that_client_that_nobody_knows() {
-    let pair = Pair::start();
+    let pair = Pair::that_survives_a_pause();
     let sent = put("/orders/1", 5)
         .field("x-stub-answer-hold", "answer")
         .spawn(pair.first.port);
@@ -449,8 +461,8 @@ fn whatever_happens_to_two_instances_applied_tokens_never_go_down() {
             match round % 3 {
                 0 => {
                     gate.freeze_while_idle();
-                    std::thread::sleep(2 * TTL + SETTLE + Duration::from_millis(500));
-                    gate.signal(libc::SIGCONT);
+                    assert_eq!(gate.wait().signal(), Some(libc::SIGKILL));
+                    gate.start();
                 }
                 1 => {
                     gate.kill();

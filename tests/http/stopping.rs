@@ -39,11 +39,16 @@ fn begin_upload(gate: &Gate, stub: &Stub, target: &str, token: u64) -> Conn {
     upload
 }
 
-/// Begins the stop, and writes to another resource as its present holder and as a new one.
+/// Sends SIGTERM, and returns when the stop waits for other work than that of a present holder.
 #[track_caller]
-fn stop_and_assert_that_others_go_on(gate: &Gate) {
+fn begin_overtime(gate: &Gate) {
     gate.signal(libc::SIGTERM);
     gate.wait_for_log("goes on serving");
+}
+
+/// Writes to another resource as its present holder and as a new one.
+#[track_caller]
+fn assert_that_others_go_on(gate: &Gate) {
     assert_eq!(role(gate), (200, "active".into()), "a load balancer must find it");
     gate.send(put("/users/1", 1)).assert_ok();
     gate.send(put("/users/1", 2)).assert_ok();
@@ -66,7 +71,8 @@ fn other_resources_go_on_while_a_stop_waits_for_a_doubt() {
     first
         .send(lost.field("x-stub-delay", "3"))
         .assert_status(502, "upstream-failed");
-    stop_and_assert_that_others_go_on(&first);
+    begin_overtime(&first);
+    assert_that_others_go_on(&first);
     wait_until("the new holder's write", || {
         let lands = |gate: &Gate| {
             put("/orders/1", 6)
@@ -85,7 +91,8 @@ fn other_resources_go_on_while_a_stop_waits_for_a_doubt() {
 fn other_resources_go_on_while_a_stop_waits_for_an_upload() {
     let (_etcd, stub, mut first, second) = pair("60s", "10m");
     let mut upload = begin_upload(&first, &stub, "/orders/1", 5);
-    stop_and_assert_that_others_go_on(&first);
+    first.begin_patient_stop();
+    assert_that_others_go_on(&first);
     upload.send("i").reply().assert_ok();
     assert_eq!(first.wait().code(), Some(0));
     assert_takes_over_without_a_wait(&second);
@@ -95,7 +102,8 @@ fn other_resources_go_on_while_a_stop_waits_for_an_upload() {
 fn a_new_holder_cuts_the_upload_that_a_stop_waits_for() {
     let (stub, mut gate) = lone();
     let mut upload = begin_upload(&gate, &stub, "/orders/1", 5);
-    stop_and_assert_that_others_go_on(&gate);
+    gate.begin_patient_stop();
+    assert_that_others_go_on(&gate);
     gate.send(put("/orders/1", 6)).assert_ok();
     upload.reply().assert_status(412, "stale-token");
     assert_eq!(gate.wait().code(), Some(0));
@@ -105,7 +113,8 @@ fn a_new_holder_cuts_the_upload_that_a_stop_waits_for() {
 fn a_stop_ends_although_uploads_overlap_for_ever() {
     let (stub, mut gate) = lone();
     let mut upload = begin_upload(&gate, &stub, "/r10/1", 10);
-    stop_and_assert_that_others_go_on(&gate);
+    gate.begin_patient_stop();
+    assert_that_others_go_on(&gate);
     for token in 11.. {
         assert!(token < 40, "the stop doesn't end");
         let Ok(mut next) = Conn::try_open(gate.port) else {
@@ -127,7 +136,8 @@ fn a_stop_ends_although_uploads_overlap_for_ever() {
 fn an_upload_that_outlasts_the_stop_is_cut_and_the_stop_is_clean() {
     let (_etcd, stub, mut first, second) = pair("1s", "5s");
     let mut upload = begin_upload(&first, &stub, "/orders/1", 5);
-    stop_and_assert_that_others_go_on(&first);
+    first.begin_patient_stop();
+    assert_that_others_go_on(&first);
     let reply = upload.reply();
     assert_eq!(reply.assert_status(503, "not-owner").json()["applied"], "no");
     assert_eq!(first.wait().code(), Some(0));
@@ -148,10 +158,10 @@ fn a_doubt_that_would_outlast_the_stop_makes_it_unclean_at_once() {
 }
 
 #[test]
-fn a_download_does_not_delay_the_hand_over() {
+fn a_download_without_a_token_does_not_delay_the_hand_over() {
     let (_etcd, stub, mut first, second) = pair("60s", "10m");
     first.send(put("/users/1", 2)).assert_ok();
-    let download = ask("GET", "/users/1").token(2).field("x-stub-body-hold", "rest");
+    let download = ask("GET", "/users/1").field("x-stub-body-hold", "rest");
     let download = download.field("x-stub-answer-size", 1000).spawn(first.port);
     stub.wait(|state| state.arrived.len() == 3);
     first.signal(libc::SIGTERM);
@@ -168,7 +178,8 @@ fn a_lone_gate_serves_until_its_last_download_has_ended() {
         .field("x-stub-hold", "read")
         .spawn(gate.port);
     stub.wait(|state| state.arrived.len() == 2);
-    stop_and_assert_that_others_go_on(&gate);
+    begin_overtime(&gate);
+    assert_that_others_go_on(&gate);
     stub.release("read");
     download.join().unwrap().unwrap().assert_ok();
     assert_eq!(gate.wait().code(), Some(0));
@@ -179,7 +190,9 @@ fn another_signal_ends_a_stop_that_still_serves() {
     let (stub, mut gate) = lone();
     let held = put("/orders/1", 5).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(5);
-    stop_and_assert_that_others_go_on(&gate);
+    gate.begin_patient_stop();
+    begin_overtime(&gate);
+    assert_that_others_go_on(&gate);
     assert_eq!(gate.stop(), Some(1));
     assert!(held.join().unwrap().is_err());
     stub.release("old");
@@ -187,7 +200,7 @@ fn another_signal_ends_a_stop_that_still_serves() {
 
 #[test]
 fn a_stop_waits_for_a_holder_whose_uploads_overlap_but_not_for_a_new_holder() {
-    let setup = Setup::default().version(2).top("drain_delay: 10ms");
+    let setup = Setup::default().top("drain_delay: 10ms");
     let (stub, mut gate) = start_with(setup.top("shutdown_timeout: 10m"));
     let begin = |target: &str, token, lock| {
         let mut upload = Conn::open(gate.port);
@@ -197,8 +210,7 @@ fn a_stop_waits_for_a_holder_whose_uploads_overlap_but_not_for_a_new_holder() {
         upload
     };
     let mut upload = begin("/orders/0", 5, "nightly");
-    gate.signal(libc::SIGTERM);
-    gate.wait_for_log("the stop waits for a session");
+    gate.begin_patient_stop();
     // The slow ones outlast the rounds in which a stop waits for any requests. Some quick ones end while it looks.
     for n in 1..=1000 {
         if n <= 8 {

@@ -637,7 +637,7 @@ fn authorities_that_change_hold_for_new_connections_on_both_sides() {
 fn check(pki: &Pki, listener: &str, upstream: &str) -> (Option<i32>, String) {
     let config = pki.path("fencegate.yaml");
     let text_of_config = format!(
-        "version: 1\nlisteners:\n  - name: a\n    bind: \"127.0.0.1:8080\"\n{listener}    upstream:\n\
+        "listeners:\n  - name: a\n    bind: \"127.0.0.1:8080\"\n{listener}    upstream:\n\
          {upstream}{RULE_OF_CHECK}"
     );
     std::fs::write(&config, text_of_config).unwrap();
@@ -669,10 +669,10 @@ fn files_that_do_not_fit_are_problems_at_their_line_and_column() {
         (Some(0), String::new())
     );
     for (cert, key, says) in [
-        ("none.pem", "server.key", "6:18: listeners[0].tls.cert_file: "),
-        ("server.pem", "none.key", "7:17: listeners[0].tls.key_file: "),
-        ("server.pem", "other.key", "7:17: listeners[0].tls.key_file: "),
-        ("server.key", "server.key", "6:18: listeners[0].tls.cert_file: "),
+        ("none.pem", "server.key", "5:18: listeners[0].tls.cert_file: "),
+        ("server.pem", "none.key", "6:17: listeners[0].tls.key_file: "),
+        ("server.pem", "other.key", "6:17: listeners[0].tls.key_file: "),
+        ("server.key", "server.key", "5:18: listeners[0].tls.cert_file: "),
     ] {
         let (code, printed) = check(&pki, &listener(cert, key), PLAIN);
         assert!(

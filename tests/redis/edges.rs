@@ -77,8 +77,9 @@ fn a_server_that_is_busy_for_long_makes_clients_wait_and_refuses_them_nothing() 
 fn a_server_that_says_nothing_for_response_timeout_is_not_waited_for() {
     let (server, gate) = start_with(setup(RULES).upstream("response_timeout: 2s"));
     server.pause();
-    let reply = Client::of(gate.port).ask("SET free:1 b");
-    assert_contains(&reply, &["-FENCED upstream unreachable", "within 2s"]);
+    assert_eq!(Client::of(gate.port).ask("SET free:1 b"), "END");
+    gate.wait_for_log("upstream-unreachable");
+    gate.wait_for_log("within 2s");
     server.go_on();
     until(|| Client::of(gate.port).ask("SET free:1 b") == "+OK");
 }
@@ -256,10 +257,9 @@ fn a_server_with_tls_is_reached_by_clients_that_know_nothing_of_it() {
     // The gate refuses a server whose certificate authority it doesn't know.
     let stranger = Pki::new();
     let gate = setup(RULES).upstream(&stranger.upstream()).start(port);
-    assert_contains(
-        &Client::of(gate.port).ask("PING"),
-        &["-FENCED upstream unreachable"],
-    );
+    assert_eq!(Client::of(gate.port).ask("PING"), "END");
+    gate.wait_for_log("upstream-unreachable");
+    gate.wait_for_log("certificate");
 }
 
 #[test]

@@ -682,9 +682,10 @@ fn a_server_that_is_unavailable_or_comes_back_is_no_ones_end_but_its_connections
     drop(server);
     assert_eq!(client.reply(), "END");
     let mut client = Client::holder(&gate, 1);
-    assert_contains(&client.ask("SET orders:1 x"), &["-FENCED upstream unreachable"]);
+    assert_eq!(client.ask("SET orders:1 x"), "END");
+    gate.wait_for_log("upstream-unreachable");
     let again = Server::at(port, &[]);
-    until(|| client.ask("SET orders:1 x") == "+OK");
+    until(|| Client::holder(&gate, 1).ask("SET orders:1 x") == "+OK");
     drop(again);
 }
 
@@ -695,7 +696,7 @@ fn what_follows_a_transaction_or_a_database_that_can_not_be_had_reaches_nobody()
     drop(server);
     for first in ["MULTI", "SELECT 1"] {
         let mut client = Client::holder(&gate, 1);
-        assert_contains(&client.ask(first), &["-FENCED upstream unreachable"]);
+        assert_eq!(client.ask(first), "END");
         let again = Server::at(port, &[]);
         client.send_all(&["SET orders:1 x", "EXEC"]);
         assert_eq!(client.reply(), "END", "after {first}");

@@ -1,4 +1,4 @@
-//! With `version: 2`, a client sees an outage as a lost connection. `tests/pools/restarts.py` has real workers.
+//! A client sees an outage as a lost connection. `tests/pools/restarts.py` has real workers.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use crate::harness::ports::free_port;
 use crate::harness::redis::{self, Client, RULES, Server, assert_contains, start_with, until, written};
 
 fn setup() -> Setup {
-    redis::setup(RULES).version(2).top("shutdown_timeout: 10m")
+    redis::setup(RULES).top("shutdown_timeout: 10m")
 }
 
 fn begin_stop(gate: &Gate) {
@@ -42,15 +42,6 @@ fn no_command_gets_an_error_while_redis_is_down_and_the_log_has_the_cause() {
     let mut stale = Client::holder(&gate, 4);
     assert_contains(&stale.ask("SET orders:1 b"), &["-FENCED stale token"]);
     assert_eq!(stale.ask("PING"), "+PONG");
-}
-
-#[test]
-fn version_1_answers_with_an_error_while_redis_is_down() {
-    let gate = setup().version(1).start(free_port());
-    assert_contains(
-        &Client::of(gate.port).ask("PING"),
-        &["-FENCED upstream unreachable"],
-    );
 }
 
 #[test]
@@ -110,7 +101,7 @@ fn a_standby_answers_the_earlier_commands_and_runs_no_later_one() {
 
 #[test]
 fn the_wait_after_a_crash_is_an_outage_but_our_libraries_get_its_reason() {
-    let impatient = redis::setup(&RULES.replace("10s", "50ms")).version(2);
+    let impatient = redis::setup(&RULES.replace("10s", "50ms"));
     let (server, mut gate) = start_with(impatient.settle_after("10m").upstream("proof: false"));
     until(|| Client::holder(&gate, 5).ask("SET orders:1 a") == "+OK");
     gate.start_on_its_ports();
@@ -131,8 +122,7 @@ fn a_stop_waits_for_an_open_transaction() {
     let mut client = Client::holder(&gate, 5);
     client.ask("MULTI");
     assert_eq!(client.ask("SET orders:1 a"), "+QUEUED");
-    gate.signal(libc::SIGTERM);
-    gate.wait_for_log("the stop waits for a session");
+    gate.begin_patient_stop();
     assert_contains(&client.ask("EXEC"), &["OK"]);
     assert!(gate.wait().success());
     assert_eq!(server.client().ask("GET orders:1"), "a");

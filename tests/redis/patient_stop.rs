@@ -7,7 +7,7 @@ use crate::harness::gate::Gate;
 use crate::harness::redis::{Client, RULES, Server, setup, start_with};
 
 fn patient(waits: bool) -> (Server, Gate) {
-    let setup = setup(RULES).version(2).settle_after("2s");
+    let setup = setup(RULES).settle_after("2s");
     let key = format!("limits: {{ stop_waits_for_sessions: {waits} }}");
     start_with(setup.top("shutdown_timeout: 10m").listener(&key))
 }
@@ -18,16 +18,11 @@ fn writer(gate: &Gate, key: &str, token: u64) -> Client {
     client
 }
 
-fn begin_stop(gate: &Gate) {
-    gate.signal(libc::SIGTERM);
-    gate.wait_for_log("the stop waits for a session");
-}
-
 #[test]
 fn a_holder_goes_on_until_its_last_connection_has_ended() {
     let (_server, mut gate) = patient(true);
     let (first, _reader) = (writer(&gate, "orders:1", 33), Client::of(gate.port));
-    begin_stop(&gate);
+    gate.begin_patient_stop();
     let mut second = writer(&gate, "orders:1", 33);
     // The same number from another lock.
     let _new_holder = writer(&gate, "orders:2", 33);
@@ -43,7 +38,7 @@ fn a_holder_goes_on_until_its_last_connection_has_ended() {
 fn a_holder_that_is_overtaken_is_not_waited_for() {
     let (_server, mut gate) = patient(true);
     let _old = writer(&gate, "orders:1", 33);
-    begin_stop(&gate);
+    gate.begin_patient_stop();
     let _new = writer(&gate, "orders:1", 34);
     assert!(gate.wait().success());
 }

@@ -5,7 +5,6 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::command_line::embed::example;
 use crate::harness::backends::installed;
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::{Gate, Setup, wait_until};
@@ -21,7 +20,7 @@ fn setup(endpoint: &str, active: &str) -> Setup {
         environment: vec![("LD_PRELOAD", pause_library().display().to_string())],
         ..redis::setup(RULES)
     };
-    setup.version(2).settle_after("1s").upstream("proof: false")
+    setup.settle_after("1s").upstream("proof: false")
 }
 
 /// A gate has compared 200 writes with the token 33, and has not sent them.
@@ -38,7 +37,7 @@ impl Scene {
         let (etcd, server) = (Etcd::one(), Server::start());
         let paused = change(setup(&etcd.endpoint(0), active)).start(server.port);
         insist(&paused, 33);
-        let other = setup(&etcd.endpoint(0), active).version(1).start(server.port);
+        let other = setup(&etcd.endpoint(0), active).start(server.port);
         insist(&paused, 33);
         fs::write(paused.folder.path().join("pause"), "").unwrap();
         let mut old_holder = Client::holder(&paused, 33);
@@ -101,23 +100,11 @@ fn child_of(pid: i32) -> Option<i32> {
 }
 
 #[test]
-fn with_version_1_the_gate_lives_and_its_writes_land() {
-    let scene = Scene::new("all", |setup| setup.version(1));
-    scene.overtake(scene.paused.pid());
-    wait_until("the late writes", || scene.has_late_writes());
-    wait_active(&scene.paused);
-}
-
-#[test]
 fn an_embedded_gate_never_ends_its_program() {
-    let Some(program) = example() else { return };
-    let scene = Scene::new("all", |setup| Setup {
-        program: program.clone(),
-        // The example takes only the file, without `serve -c`.
-        wrapper: vec!["sh", "-c", "exec \"$0\" \"$3\""],
-        ..setup
-    });
+    let scene = Scene::new("all", Setup::embedded);
     scene.overtake(scene.paused.pid());
+    // This also shows that the scene's writes do land if nothing kills the gate.
+    wait_until("the late writes", || scene.has_late_writes());
     insist(&scene.paused, 34);
 }
 
@@ -129,6 +116,14 @@ fn the_gate_dies_and_no_write_lands_in_both_modes() {
         assert_eq!(scene.paused.wait().signal(), Some(libc::SIGKILL));
         assert!(!scene.has_late_writes());
     }
+}
+
+#[test]
+fn the_gate_dies_also_if_its_file_says_version_1() {
+    let mut scene = Scene::new("all", |setup| setup.top("version: 1"));
+    scene.overtake(scene.paused.pid());
+    assert_eq!(scene.paused.wait().signal(), Some(libc::SIGKILL));
+    assert!(!scene.has_late_writes());
 }
 
 #[test]
@@ -187,13 +182,10 @@ fn a_gate_that_has_lost_etcd_lives_also_through_a_later_pause() {
 }
 
 #[test]
-fn the_others_wait_for_the_timer_and_only_a_restart_changes_the_version() {
+fn the_others_wait_for_the_timer() {
     let (etcd, server) = (Etcd::one(), Server::start());
-    let mut gate = setup(&etcd.endpoint(0), "one").start(server.port);
+    let gate = setup(&etcd.endpoint(0), "one").start(server.port);
     wait_active(&gate);
     let marker = etcd.control().get("/fencegate/default/marker").unwrap();
     assert!(marker.contains("\"settle_after_ms\":3000"), "{marker}");
-    gate.setup.version = 1;
-    let (code, said) = gate.command("reload");
-    assert!(code != Some(0) && said.contains("version can't change"), "{said}");
 }

@@ -27,7 +27,7 @@ impl ConfiguredStore {
         store.write(
             "gate.yaml",
             format!(
-                "version: 1\nstore: {store_config}\nlisteners:\n  - name: a\n    bind: \"127.0.0.1:8080\"\n    upstream: \
+                "store: {store_config}\nlisteners:\n  - name: a\n    bind: \"127.0.0.1:8080\"\n    upstream: \
                  {{ url: \"http://127.0.0.1:9000\" }}\n    rules:\n      - {{ name: r, match: {{ path: \"/{{b}}/{{*k}}\" }}, \
                  resource: \"{{b}}\", token: {{ header: T }} }}\n"
             ),

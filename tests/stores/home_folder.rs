@@ -23,7 +23,7 @@ impl Machine {
             fs::create_dir(machine.path(folder)).unwrap();
         }
         let text = format!(
-            "version: 1\nstore: {{ path: {store_path} }}\nadmin: {{ bind: \"127.0.0.1:0\" }}\nlisteners:\n  - {{ name: a, bind: \"127.0.0.1:0\", \
+            "store: {{ path: {store_path} }}\nadmin: {{ bind: \"127.0.0.1:0\" }}\nlisteners:\n  - {{ name: a, bind: \"127.0.0.1:0\", \
              upstream: {{ url: \"unix:/none\" }}, rules: [{{ name: r, match: {{}}, resource: r, token: {{ header: T }} }}] }}\n"
         );
         fs::write(machine.path("gate.yaml"), text).unwrap();

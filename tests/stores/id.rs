@@ -168,7 +168,7 @@ fn only_init_with_strict_makes_the_marks_and_their_first_start_does_not_wait() {
             .out
             .contains("init --strict")
     );
-    assert!(text("plain.yaml").starts_with("version: 2\n") && !text("plain.yaml").contains(" id:"));
+    assert!(!text("plain.yaml").contains(" id:"));
     assert!(!home.path().join("plain.marks").exists());
     assert!(
         init("--add --strict -o plain.yaml")

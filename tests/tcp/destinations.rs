@@ -118,7 +118,7 @@ fn check_refuses_an_open_relay_and_a_rule_that_would_not_fence_all_nodes() {
     ] {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("gate.yaml");
-        let head = "version: 1\nlisteners:\n  - name: a\n    protocol: tcp\n    bind: 127.0.0.1:7000\n";
+        let head = "listeners:\n  - name: a\n    protocol: tcp\n    bind: 127.0.0.1:7000\n";
         std::fs::write(
             &file,
             format!("{head}    upstream: {{ {upstream} }}\n    rules:{rule}"),

@@ -546,7 +546,7 @@ fn a_stop_ends_quiet_sessions_in_order() {
     let mut client = session(&gate, "a", 1, b"hello");
     backend.wait_for(0, b"hello");
     let waits = open(&gate, b"\r\n\r\n");
-    assert_eq!(gate.stop(), Some(0));
+    assert_eq!(gate.stop_despite_sessions(), Some(0));
     assert_eq!(backend.came()[0].end, Some(End::Eof));
     assert_eq!(client.read(&mut [0]).unwrap(), 0);
     drop(waits);
@@ -595,7 +595,7 @@ fn a_stop_with_time_enough_is_clean_whatever_the_backend_clings_to() {
         .start(backend.port);
     let mut client = session(&gate, "a", 1, b"hello");
     backend.wait_for(0, b"hello");
-    assert_eq!(gate.stop(), Some(0));
+    assert_eq!(gate.stop_despite_sessions(), Some(0));
     backend.wait_for_end(0, End::Reset);
     assert_reset(&mut client);
 }

@@ -4,6 +4,7 @@
 //! owner may take effect.
 
 use std::io::Write;
+use std::net::Shutdown;
 use std::time::{Duration, Instant};
 
 use crate::harness::etcd::{Etcd, Forwarder, Mode, wait_for};
@@ -41,10 +42,14 @@ struct Pair {
 
 impl Pair {
     fn start(setup: &Setup, port: u16) -> Pair {
+        Pair::with_first(setup.clone(), setup, port)
+    }
+
+    fn with_first(first: Setup, setup: &Setup, port: u16) -> Pair {
         let etcd = Etcd::one();
         let own = etcd.endpoint(0).rsplit(':').next().unwrap().parse().unwrap();
         let etcd_connection = Forwarder::before(own);
-        let first = with_etcd(setup.clone(), &[etcd_connection.endpoint()]).start(port);
+        let first = with_etcd(first, &[etcd_connection.endpoint()]).start(port);
         wait_until("the first owner", || is_active(&first));
         let second = with_etcd(setup.clone(), &etcd.endpoints()).start(port);
         Pair {
@@ -77,7 +82,9 @@ impl Pair {
 
 #[test]
 fn a_stopped_owner_that_is_woken_sends_nothing_more_of_its_sessions() {
-    let (backend, pair) = Pair::tcp(Manners::default());
+    let backend = Backend::start(Manners::default());
+    let setup = tcp(&gate::rule_with(BY_TLV, "drain_timeout: 15s"));
+    let pair = Pair::with_first(setup.clone().embedded(), &setup, backend.port);
     let mut old = session(&pair.first, "a", 5, b"old");
     backend.wait_for(0, b"old");
     pair.first.signal(libc::SIGSTOP);
@@ -148,7 +155,7 @@ fn an_owner_that_stops_in_order_ends_its_sessions_and_nobody_waits() {
     let (backend, mut pair) = Pair::tcp(Manners::default());
     let mut old = session(&pair.first, "a", 5, b"old");
     backend.wait_for(0, b"old");
-    assert_eq!(pair.first.stop(), Some(0));
+    assert_eq!(pair.first.stop_despite_sessions(), Some(0));
     backend.wait_for_end(0, End::Eof);
     assert!(!gate::ends_by_reset(&mut old));
     pair.wait_for_take_over();
@@ -169,8 +176,7 @@ fn a_stopping_owner_takes_other_sessions_while_one_still_sends() {
     backend.wait_for(0, b"x");
     std::thread::scope(|scope| {
         let others = scope.spawn(|| {
-            pair.first.signal(libc::SIGTERM);
-            pair.first.wait_for_log("goes on serving");
+            pair.first.begin_patient_stop();
             let other = session(&pair.first, "b", 1, b"other");
             backend.wait_for(1, b"other");
             other
@@ -180,7 +186,7 @@ fn a_stopping_owner_takes_other_sessions_while_one_still_sends() {
             std::thread::sleep(Duration::from_millis(5));
         }
     });
-    // The session is quiet now, so the stop doesn't wait for it.
+    upload.shutdown(Shutdown::Write).unwrap();
     assert_eq!(pair.first.wait().code(), Some(0));
     backend.wait_for_end(0, End::Eof);
 }
@@ -207,7 +213,8 @@ fn list(server: &Server, key: &str) -> String {
 
 #[test]
 fn a_stopped_owner_that_is_woken_sends_nothing_of_its_pipelines_and_transactions() {
-    let (server, pair) = Pair::redis();
+    let (server, setup) = (Server::start(), redis_setup(redis::RULES));
+    let pair = Pair::with_first(setup.clone().embedded(), &setup, server.port);
     let mut old = Client::holder(&pair.first, 5);
     assert_eq!(old.ask("RPUSH orders:1 5"), ":1");
     let mut queued = Client::holder(&pair.first, 5);
@@ -230,17 +237,18 @@ fn a_stopped_owner_that_is_woken_sends_nothing_of_its_pipelines_and_transactions
     let mut new = Client::holder(&pair.second, 6);
     assert_eq!(new.ask("RPUSH orders:1 6"), ":2");
     pair.first.signal(libc::SIGCONT);
-    // Each command is refused, or its connection ends.
+    // No write gets a reply, because its connection ends.
     for (client, commands) in [(&mut old, 40), (&mut queued, 1), (&mut half, 1)] {
         for reply in client.replies(commands) {
-            let known = ["END", "+PONG"].contains(&&*reply) || reply.starts_with("-FENCED not owner");
-            assert!(known, "{reply}");
+            assert!(["END", "+PONG"].contains(&&*reply), "{reply}");
         }
     }
     assert_eq!(new.ask("RPUSH orders:1 6"), ":3");
     assert_eq!(list(&server, "orders:1"), "[5 6 6]");
     let mut late = Client::holder(&pair.first, 7);
-    assert!(late.ask("RPUSH orders:1 7").starts_with("-FENCED not owner"));
+    assert_eq!(late.ask("RPUSH orders:1 7"), "END");
+    pair.first.wait_for_log("not-owner");
+    assert_eq!(list(&server, "orders:1"), "[5 6 6]");
 }
 
 #[test]
@@ -281,8 +289,7 @@ fn an_owner_cut_off_from_etcd_ends_its_pipelines_and_waiting_commands_before_ano
         acknowledged += replies.iter().filter(|reply| reply.starts_with(':')).count();
         replies.iter().any(|reply| !reply.starts_with(':'))
     });
-    let end = waiting.reply();
-    assert!(end == "END" || end.starts_with("-FENCED not owner"), "{end}");
+    assert_eq!(waiting.reply(), "END");
     let before = list(&server, "orders:1");
     // Some replies may be lost, but each reply that arrived must belong to a write.
     let written = before.split(' ').count();

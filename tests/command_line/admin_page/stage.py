@@ -15,7 +15,6 @@ from harness import free_port, wait_until
 TOKEN = "the-admin-token-of-this-test"
 # Nothing listens on port 1.
 CONFIG = """
-version: 1
 store: { kind: file, path: %(folder)s/marks }
 admin: { bind: "127.0.0.1:%(admin)d", token_file: %(folder)s/token }
 log: { level: error }

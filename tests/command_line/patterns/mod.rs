@@ -36,7 +36,7 @@ fn file(protocol: &str, keys: &str, rules: &[&str]) -> String {
     };
     let rules: String = rules.iter().enumerate().map(rule).collect();
     format!(
-        "version: 1\nstore: {{ kind: file, path: ./data }}\nlisteners:\n  - name: store\n    bind: 127.0.0.1:8080\n    \
+        "store: {{ kind: file, path: ./data }}\nlisteners:\n  - name: store\n    bind: 127.0.0.1:8080\n    \
          protocol: {protocol}\n    upstream: {{ url: '{scheme}://127.0.0.1:9000' }}\n    {keys}\n    rules:\n{rules}"
     )
 }

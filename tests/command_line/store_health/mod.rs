@@ -41,7 +41,7 @@ fn a_full_gate_and_an_outage_show_for_tcp() {
 fn fill_and_stop(store: &dyn Store) {
     let port = free_port();
     let way = Way::open(port, store.port());
-    let setup = store.gate_setup().version(2).upstream("max_connections: 2");
+    let setup = store.gate_setup().upstream("max_connections: 2");
     let gate = setup.start(port);
     assert_failures(&gate, &[]);
     assert_metric(&gate, "reachable", "", 1);

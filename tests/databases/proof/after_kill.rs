@@ -89,7 +89,7 @@ fn a_settled_session_is_still_ended_and_other_sessions_keep_their_wait() {
     let db = Database::mysql();
     let relay = db.relay();
     let mut gate = db.setup("").settle_after("1s").start(relay.port);
-    let lock = lose_answer(&db, &relay, db.holder(&gate, 33));
+    let lock = lose_answer(&db, &gate, &relay, db.holder(&gate, 33));
     crash_when_settled(&mut gate);
     raise(&gate, 35);
     db.wait_until_blocked();
@@ -112,7 +112,7 @@ fn a_session_that_is_seen_alive_is_not_settled_any_more() {
         &etcd,
         "10m",
     );
-    let lock = lose_answer(&db, &relay, db.holder(&gate, 33));
+    let lock = lose_answer(&db, &gate, &relay, db.holder(&gate, 33));
     wait_until("the settled session", || has_settled(&etcd, "/p/session:"));
     let new = db.login(gate.port).user(watcher).token(34).spawn();
     wait_until("the end of the note", || !has_settled(&etcd, "/p/session:"));

@@ -40,7 +40,7 @@ fn statement_is_ended_after_a_restart_with_another_url(db: &Database) {
 fn lost_statement_is_ended_after_a_reload_with_another_url(db: &Database) {
     let relay = db.relay();
     let mut gate = db.setup("").start(relay.port);
-    let lock = lose_answer(db, &relay, db.holder(&gate, 33));
+    let lock = lose_answer(db, &gate, &relay, db.holder(&gate, 33));
     gate.setup = with_user(db.setup("")).url(&format!("tcp://127.0.0.1:{}", db.port));
     gate.reload();
     raise(&gate, 34);
@@ -52,7 +52,7 @@ fn gate_with_another_url_ends_a_lost_session_and_one_of_a_killed_gate(db: &Datab
     let (etcd, relay) = (Etcd::one(), db.relay());
     let mut one = active(db.setup(""), relay.port, &etcd, "10m");
     let other = active(db.setup("").url(BY_NAME), db.port, &etcd, "10m");
-    let lock = lose_answer(db, &relay, db.holder(&one, 33));
+    let lock = lose_answer(db, &one, &relay, db.holder(&one, 33));
     let mut new = db.holder(&other, 34);
     drop(lock);
     assert_eq!(new.run(LATCH), ["0"]);

@@ -6,6 +6,7 @@
 
 mod client;
 pub mod dice;
+mod embedded;
 pub mod frames;
 mod front;
 pub mod h2;

@@ -34,7 +34,6 @@ pub struct Setup {
     pub program: PathBuf,
     /// A command with its arguments, which runs the program.
     pub wrapper: Vec<&'static str>,
-    pub version: u8,
     pub rules: String,
     /// If it is empty, the key is left out.
     pub settle_after: String,
@@ -63,7 +62,6 @@ impl Default for Setup {
         Setup {
             program: program(),
             wrapper: Vec::new(),
-            version: 1,
             rules: RULE.into(),
             settle_after: "2s".into(),
             url: "http://{host}:{port}".into(),
@@ -90,11 +88,6 @@ impl Setup {
 
     pub fn settle_after(mut self, settle_after: &str) -> Setup {
         self.settle_after = settle_after.into();
-        self
-    }
-
-    pub fn version(mut self, version: u8) -> Setup {
-        self.version = version;
         self
     }
 
@@ -143,10 +136,14 @@ impl Setup {
             lines.iter().map(|line| format!("{by}{line}\n")).collect()
         };
         format!(
-            "version: {}\nstore: {}\nadmin: {{ bind: \"127.0.0.1:{}\"{} }}\n\
+            "{}store: {}\nadmin: {{ bind: \"127.0.0.1:{}\"{} }}\n\
              {}listeners:\n  - name: store\n    bind: \"{}:{}\"\n    upstream:\n{}{}\
              {}{}    rules:{}",
-            self.version,
+            match std::env::var_os("FENCEGATE_OLD").is_some_and(|old| self.program == old) {
+                // The last release needs this key.
+                true => "version: 2\n",
+                false => "",
+            },
             self.store,
             gate.admin,
             self.admin,
@@ -344,7 +341,7 @@ impl Gate {
     }
 
     /// Sends SIGSTOP at a moment at which all threads wait. A gate that is frozen between its last comparison and its
-    /// last byte sends a late write, unless it has `version: 2`.
+    /// last byte sends a late write, unless its kill timer ends it first.
     #[track_caller]
     pub fn freeze_while_idle(&self) {
         super::wait_until("an idle gate", || {
@@ -385,6 +382,20 @@ impl Gate {
         // The process has been waited for: `drop` must not kill it.
         self.run = None;
         code
+    }
+
+    /// Like [`Gate::stop`], while a holder has a session open. A second SIGTERM ends the wait for that session.
+    #[track_caller]
+    pub fn stop_despite_sessions(&mut self) -> Option<i32> {
+        self.begin_patient_stop();
+        self.stop()
+    }
+
+    /// Sends SIGTERM, and returns when the stop waits for a session or for a holder's request.
+    #[track_caller]
+    pub fn begin_patient_stop(&self) {
+        self.signal(libc::SIGTERM);
+        self.wait_for_log("the stop waits for a session");
     }
 
     #[track_caller]

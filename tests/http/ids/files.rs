@@ -3,7 +3,7 @@
 /// The problems of a listener with one rule, or else its warnings.
 fn said(listener: &str, rule: &str) -> String {
     let text = format!(
-        "version: 2\nx-t: &t {{ token: {{ header: T }} }}\nlisteners:\n  - {{ name: a, bind: '127.0.0.1:1', \
+        "x-t: &t {{ token: {{ header: T }} }}\nlisteners:\n  - {{ name: a, bind: '127.0.0.1:1', \
          upstream: {{ url: 'http://127.0.0.1:2' }}, {listener} rules: [{{ name: r, <<: *t, {rule} }}] }}\n"
     );
     match fencegate::protocols::parse("a.yaml", &text, &|_| None) {

@@ -76,7 +76,7 @@ fn a_command_without_a_fence_that_a_stop_unblocks_may_still_run_too() {
     }
     let server = with_module();
     let rules = RULES.replace("drain_timeout: 10s", "mode: observe");
-    let gate = setup(&rules).version(2).start(server.port);
+    let gate = setup(&rules).start(server.port);
     let mut client = holder(&gate);
     begin(&server, &mut client, "THREADS.BSET");
     gate.signal(libc::SIGTERM);
