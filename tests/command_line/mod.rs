@@ -10,6 +10,7 @@ mod config_failover;
 mod config_limits;
 mod config_tcp;
 mod config_urls;
+mod config_version;
 mod demo;
 mod documents;
 mod embed;
