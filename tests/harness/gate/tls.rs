@@ -107,7 +107,6 @@ fn roots(ca: &Path) -> Arc<RootCertStore> {
 }
 
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    #[expect(deprecated, reason = "the gate uses this provider")]
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
