@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use super::error::{CliError, print, print_notice};
 use super::text::escape_controls;
-use crate::endpoint::{Endpoint, UrlDialect};
+use crate::endpoint::Endpoint;
 use crate::setup::bypass::try_direct_write;
 use crate::setup::probe::{BypassVerdict, JobHints};
 
@@ -28,7 +28,9 @@ pub(super) struct BypassArgs {
 }
 
 pub(super) fn run(arguments: &BypassArgs) -> Result<ExitCode, CliError> {
-    let servers = Endpoint::of_servers(&arguments.store, UrlDialect::Bypass).map_err(invalid_store)?;
+    let servers = Endpoint::of_servers(&arguments.store).map_err(invalid_store)?;
+    let servers: Result<Vec<_>, _> = servers.into_iter().map(Endpoint::for_bypass).collect();
+    let servers = servers.map_err(invalid_store)?;
     if servers[0].has_written_password() {
         print_notice!(
             "warning: other users of this machine can read the password in the URL; put it into the environment instead"

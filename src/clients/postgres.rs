@@ -72,12 +72,9 @@ pub(crate) async fn start_tls(stream: NetStream, tls: &DatabaseTls, name: &str) 
 /// Reads the TLS files. Each login does that, so that it gets renewed certificates.
 pub(crate) fn tls_config(tls: &DatabaseTls) -> Result<Arc<ClientConfig>, TlsOptionError> {
     let checked = match tls.mode {
-        DatabaseTlsMode::VerifyFull => VerifyLevel::OriginAndName,
+        _ if !tls.checks_certificate() => VerifyLevel::Nothing,
         DatabaseTlsMode::VerifyCa => VerifyLevel::Origin,
-        DatabaseTlsMode::Disable
-        | DatabaseTlsMode::Allow
-        | DatabaseTlsMode::Prefer
-        | DatabaseTlsMode::Require => VerifyLevel::Nothing,
+        _ => VerifyLevel::OriginAndName,
     };
     let files = ClientTlsFiles {
         ca: tls.ca_file.clone(),

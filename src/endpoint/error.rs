@@ -33,6 +33,10 @@ pub(crate) enum UrlError {
     )]
     HostaddrVariable,
     #[error(
+        "{0} is set, and the URL has a host without a port, so the port is in doubt; write HOST:PORT for each host"
+    )]
+    PortVariable(&'static str),
+    #[error(
         "the option {0} could lead the command past the local port; remove it, and write the gate's host and port in the URL"
     )]
     AddressOption(&'static str),
@@ -64,8 +68,8 @@ pub(crate) enum UrlError {
     NoMaster,
     #[error("name the server and the bucket, as https://s3.eu-west-1.amazonaws.com/orders")]
     BucketWithoutServer,
-    #[error("the URL has a password in an option; put it into PGPASSWORD or MYSQL_PWD")]
-    PasswordOption,
+    #[error("the URL has a password inside another option; put it into PGPASSWORD or MYSQL_PWD")]
+    MisplacedPassword,
     #[error("the option {0} can't be used; name files in PEM with sslrootcert, sslcert and sslkey")]
     UnusableOption(String),
     /// The value is the URL's scheme, for the example in the message.
@@ -91,8 +95,6 @@ pub(crate) enum UrlWarning {
          writes are not protected"
     )]
     Socket,
-    #[error("--via doesn't read PGPORT, and uses port 5432; write the gate's port in the URL")]
-    PortVariable,
     #[error("--via names a file with options; a socket in that file would lead the command past the gate")]
     OptionFile,
     #[error("hold makes the TLS connection to the gate, and doesn't use the option {0}")]

@@ -15,7 +15,7 @@ use super::hosts::HostAddress;
 use super::options::UrlOption;
 use super::tls::DatabaseTlsMode;
 use super::tls_options::UrlTlsOptions;
-use super::{UrlDialect, UrlError, UrlProtocol, UrlScheme};
+use super::{UrlError, UrlProtocol, UrlScheme};
 use crate::base::percent::encoded;
 use crate::base::url::UrlHost;
 use crate::net::{NetStream, dial, dial_to_send};
@@ -56,9 +56,7 @@ impl EndpointHost {
                 )
             }
         };
-        if let (DatabaseTlsMode::Require, Some(Err(error))) = (options.mode, &tls)
-            && scheme.dialect == UrlDialect::Application
-        {
+        if let (DatabaseTlsMode::Require, Some(Err(error))) = (options.mode, &tls) {
             return Err(error.clone());
         }
         Ok(EndpointHost {

@@ -2,12 +2,11 @@
 //! local port, where it adds the token. But many drivers also take an address from an option, and would then bypass
 //! that port. So each such option is either used and removed, or refused.
 
-use std::env;
 use std::net::IpAddr;
 
 use super::query::UrlQuery;
 use super::tls_options::unescaped;
-use super::{UrlDialect, UrlError, UrlProtocol, UrlScheme, UrlWarning};
+use super::{EndpointKind, UrlError, UrlProtocol, UrlScheme, UrlWarning, variable};
 use crate::base::url::{UrlHost, UrlParts};
 
 /// The address of one host: TCP, or the path of a Unix socket.
@@ -25,12 +24,13 @@ pub(super) enum HostAddress {
 pub(super) fn take(
     parts: &UrlParts<'_>,
     scheme: &UrlScheme,
+    kind: EndpointKind,
     options: &mut UrlQuery,
 ) -> Result<Vec<HostAddress>, UrlError> {
     let hosts = parts.parse_hosts().ok_or(UrlError::WrongHost)?;
     let addresses = match scheme.protocol {
-        UrlProtocol::Postgres => of_postgres(hosts, scheme, options)?,
-        UrlProtocol::Mysql => of_mysql(hosts, options)?,
+        UrlProtocol::Postgres => of_postgres(hosts, scheme, kind, options)?,
+        UrlProtocol::Mysql => of_mysql(hosts, kind, options)?,
         UrlProtocol::Redis => of_redis(hosts, scheme, options)?,
         UrlProtocol::Http | UrlProtocol::Tcp => only_one(hosts)?,
     };
@@ -51,6 +51,7 @@ pub(super) fn take(
 fn of_postgres(
     hosts: Vec<UrlHost>,
     scheme: &UrlScheme,
+    kind: EndpointKind,
     options: &mut UrlQuery,
 ) -> Result<Vec<HostAddress>, UrlError> {
     refuse(options, "service socketfactory")?;
@@ -70,12 +71,14 @@ fn of_postgres(
         return Err(UrlError::HostaddrCount);
     }
     set_ports(&mut hosts, &list(options.take("port pgport").pop()))?;
-    if scheme.dialect == UrlDialect::Application && scheme.driver != "jdbc" {
-        check_variables(&hosts, options)?;
+    // The job's libpq would connect to that address, whatever the URL's host is.
+    if scheme.driver != "jdbc" && variable("PGHOSTADDR").is_some_and(|address| address != "127.0.0.1") {
+        return Err(UrlError::HostaddrVariable);
     }
     if let Some(path) = options.take("unixsock").pop() {
         return Ok(vec![HostAddress::Unix(path)]);
     }
+    complete_port(&mut hosts, ("PGPORT", "5432"), kind)?;
     let address = |(at, host): (usize, UrlHost)| postgres_address(host, ips.get(at).copied());
     Ok(hosts.into_iter().enumerate().map(address).collect())
 }
@@ -93,19 +96,29 @@ fn postgres_address(mut host: UrlHost, ip: Option<IpAddr>) -> HostAddress {
     HostAddress::Tcp { host, ip }
 }
 
-/// Checks `PGHOSTADDR` and `PGPORT`. The job's libpq reads these variables, and `hold` doesn't.
-fn check_variables(hosts: &[UrlHost], options: &mut UrlQuery) -> Result<(), UrlError> {
-    let is_other = |name, harmless| env::var(name).is_ok_and(|value| !value.is_empty() && value != harmless);
-    if is_other("PGHOSTADDR", "127.0.0.1") {
-        return Err(UrlError::HostaddrVariable);
-    }
-    if is_other("PGPORT", "5432") && hosts.iter().any(|host| host.port.is_none()) {
-        options.warnings.push(UrlWarning::PortVariable);
+/// Gives a store's only host the port from the variable `name`, as the store's own client does. For a gate or for several
+/// hosts, the variable may be meant or not, so the URL has to name the port.
+fn complete_port(
+    hosts: &mut [UrlHost],
+    (name, usual): (&'static str, &str),
+    kind: EndpointKind,
+) -> Result<(), UrlError> {
+    let lacks_port = kind != EndpointKind::Upstream && hosts.iter().any(|host| host.port.is_none());
+    let Some(port) = variable(name).filter(|port| lacks_port && port != usual) else {
+        return Ok(());
+    };
+    match (hosts, port.trim().parse(), kind) {
+        ([host], Ok(port), EndpointKind::Store) => host.port = Some(port),
+        _ => return Err(UrlError::PortVariable(name)),
     }
     Ok(())
 }
 
-fn of_mysql(hosts: Vec<UrlHost>, options: &mut UrlQuery) -> Result<Vec<HostAddress>, UrlError> {
+fn of_mysql(
+    hosts: Vec<UrlHost>,
+    kind: EndpointKind,
+    options: &mut UrlQuery,
+) -> Result<Vec<HostAddress>, UrlError> {
     refuse(options, "socketfactory pipe namedpipe dnssrv")?;
     if options.has("readdefaultfile readdefaultgroup optionfiles") {
         options.warnings.push(UrlWarning::OptionFile);
@@ -116,6 +129,7 @@ fn of_mysql(hosts: Vec<UrlHost>, options: &mut UrlQuery) -> Result<Vec<HostAddre
         // MySQL Shell has the path in parentheses.
         return Ok(vec![HostAddress::Unix(path.trim_matches(['(', ')']).to_owned())]);
     }
+    complete_port(&mut hosts, ("MYSQL_TCP_PORT", "3306"), kind)?;
     let address = |host: UrlHost| match unescaped(&host.name) {
         path if path.starts_with('/') => HostAddress::Unix(path),
         _ => HostAddress::Tcp { host, ip: None },
@@ -128,12 +142,10 @@ fn of_redis(
     scheme: &UrlScheme,
     options: &mut UrlQuery,
 ) -> Result<Vec<HostAddress>, UrlError> {
-    if scheme.dialect == UrlDialect::Application {
-        refuse(
-            options,
-            "host port path addr sentinels mastername sentinelmasterid",
-        )?;
-    }
+    refuse(
+        options,
+        "host port path addr sentinels mastername sentinelmasterid",
+    )?;
     if !scheme.is_for_socket() {
         return match options.path.contains('@') {
             true => Err(UrlError::NoDatabaseNumber),

@@ -1,14 +1,14 @@
-//! Parses the URL of a lock or of a lock service. The rules differ from those for an [`super::Endpoint`]. This file does
-//! no I/O.
+//! Splits the URL of a lock or of a lock service. Unlike an [`super::Endpoint`], it has a lock's name. This file does no
+//! I/O.
 //!
-//! Two versions of `hold` must never acquire different locks for the same URL. So the meaning of a URL that one version
-//! has accepted never changes, even where it is probably not what the user meant. A new meaning needs a spelling that
-//! earlier versions refuse: `--name`, another scheme, or another option.
+//! During an upgrade, two versions of `hold` run side by side, and must never acquire different locks for the same URL.
+//! So a URL either keeps its lock, even if that is probably not what the user meant, or is refused.
 
 mod error;
 
+pub(crate) use self::error::LockUrlError;
 use self::error::{ENCODE, SEPARATE_NAME_HINT};
-pub(crate) use self::error::{LockUrlError, UrlSubject};
+use super::login::plus_in_options;
 use crate::base::Secret;
 use crate::base::url::{UrlHost, UrlParts, has_secret_inside, is_secret};
 
@@ -32,8 +32,6 @@ pub(crate) struct LockUrl {
     pub(crate) options: Vec<(String, String)>,
     /// The name comes from `--name`. Only then may variables such as `PGPORT` complete a URL that has a host.
     pub(crate) has_separate_name: bool,
-    /// The URL is that of a store, so error messages don't mention a lock.
-    pub(crate) is_of_store: bool,
 }
 
 /// Where a service's URLs have the lock's name, unless `--name` gives it.
@@ -106,7 +104,10 @@ impl LockUrl {
         if !url.name.is_empty() {
             return Err(LockUrlError::NameInService);
         }
-        url.password = password.or(url.password);
+        if password.is_some() {
+            url.password = password;
+            url.options.retain(|(name, _)| !is_password_option(name));
+        }
         Ok(url)
     }
 
@@ -123,15 +124,18 @@ impl LockUrl {
             return Err(LockUrlError::NoNamespace);
         }
         let mut url = LockUrl::new(parts, written.ok_or(LockUrlError::NoHost)?, port, form)?;
-        // An `@` in the path suggests a password with an unescaped `/`. But released versions allow it with `?lock=`.
+        // An `@` in the path suggests a password with an unescaped `/`. But `?lock=` shows that the path is a
+        // database's name.
         if parts.path().contains('@') && !parts.options().any(|(name, _)| name == "lock") {
             return Err(LockUrlError::LateLogin);
         }
         url.database = decoded(parts.path().strip_prefix('/').unwrap_or(parts.path()))?;
-        // These drivers decode their options like a web form, in which `+` is a space.
-        let is_form = ["jdbc:postgresql", "jdbc:mysql"].contains(&&*url.scheme);
         for (name, value) in parts.options() {
-            let plus = if is_form && name != "lock" { " " } else { "+" };
+            let plus = if name == "lock" {
+                "+"
+            } else {
+                plus_in_options(&url.scheme)
+            };
             url.options
                 .push((decoded(name)?, decoded(&value.replace('+', plus))?));
         }
@@ -211,7 +215,6 @@ impl LockUrl {
             database: String::new(),
             options: Vec::new(),
             has_separate_name: false,
-            is_of_store: false,
         })
     }
 
@@ -231,15 +234,6 @@ impl LockUrl {
             .map(|password| password.reveal().to_owned())
     }
 
-    /// Whether this is the URL of a lock or of a store, for the wording of errors.
-    pub(crate) fn subject(&self) -> UrlSubject {
-        if self.is_of_store {
-            UrlSubject::Store
-        } else {
-            UrlSubject::Lock
-        }
-    }
-
     /// The values of the options `known`, in that order.
     ///
     /// # Errors
@@ -249,22 +243,14 @@ impl LockUrl {
         known: [&'static str; N],
     ) -> Result<[Option<&str>; N], LockUrlError> {
         let mut values = [None; N];
-        let subject = self.subject();
         for (key, value) in &self.options {
             match known.iter().position(|known| known == key) {
                 Some(at) => values[at] = Some(&**value),
-                None if N == 0 => {
-                    return Err(LockUrlError::TakesNoOptions {
-                        subject,
-                        key: key.clone(),
-                    });
-                }
+                None if N == 0 => return Err(LockUrlError::TakesNoOptions { key: key.clone() }),
                 None => {
-                    let lock = (!self.is_of_store).then_some("lock");
                     return Err(LockUrlError::UnknownOption {
-                        subject,
                         key: key.clone(),
-                        known: lock.into_iter().chain(known).collect(),
+                        known: ["lock"].into_iter().chain(known).collect(),
                     });
                 }
             }
@@ -280,6 +266,10 @@ pub(crate) fn name_in(address: &str) -> Result<&str, LockUrlError> {
     Ok(name.trim_matches(['[', ']']))
 }
 
+fn is_password_option(name: &str) -> bool {
+    ["password", "passwd"].contains(&&*super::options::normalize(name))
+}
+
 fn begins_with_number(path: &str) -> bool {
     path.split('/')
         .next()
@@ -291,7 +281,8 @@ fn decoded(text: &str) -> Result<String, LockUrlError> {
     String::from_utf8(bytes).map_err(|_| LockUrlError::NoUtf8)
 }
 
-/// The schemes for which, without `--name`, everything after the host is the lock's name. This list never changes.
+/// The schemes for which, without `--name`, everything after the host is the lock's name. A change of this list
+/// would move locks.
 const ALL_IS_NAME: [&str; 5] = ["etcd", "etcds", "zookeeper", "consul", "redis"];
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ pub(crate) struct UrlLogin {
 
 impl UrlLogin {
     /// Reads the login. An option overrides the rest of the URL, and libpq's variable is the last resort.
-    pub(super) fn read(protocol: UrlProtocol, login: &str, rest: &str) -> UrlLogin {
+    pub(super) fn read(protocol: UrlProtocol, scheme: &str, login: &str, rest: &str) -> UrlLogin {
         let parts = UrlParts {
             scheme: "",
             login,
@@ -26,9 +26,17 @@ impl UrlLogin {
             rest,
         };
         let part = |names: &[&str], written: &str, of_libpq: &str| {
-            let mut options = parts.options().filter(|_| protocol != UrlProtocol::Http);
-            let option = options.find(|(name, _)| names.contains(name));
-            text(option.map_or(written, |(_, value)| value))
+            let options = parts.options().filter(|_| protocol != UrlProtocol::Http);
+            let mut values = options
+                .filter(|(name, _)| names.contains(name))
+                .map(|(_, value)| value);
+            // Of a repeated option, redis-py takes the first value, and libpq the last.
+            let option = match protocol {
+                UrlProtocol::Redis => values.next(),
+                _ => values.last(),
+            };
+            let option = option.map(|value| value.replace('+', plus_in_options(scheme)));
+            text(option.as_deref().unwrap_or(written))
                 .or_else(|| variable(of_libpq).filter(|_| protocol == UrlProtocol::Postgres))
         };
         let (user, password) = parts.user_and_password();
@@ -37,10 +45,18 @@ impl UrlLogin {
         let path = parts.path().trim_matches('/');
         UrlLogin {
             user: first(user).or_else(|| part(&["user", "username"], user, "PGUSER")),
-            password: first(password).or_else(|| part(&["password"], password, "PGPASSWORD")),
+            password: first(password).or_else(|| part(&["password", "passwd"], password, "PGPASSWORD")),
             path: part(&["dbname", "database", "db"], path, "PGDATABASE").unwrap_or_default(),
             options: part(&["options"], "", "PGOPTIONS").unwrap_or_default(),
         }
+    }
+}
+
+/// What a `+` in an option's value stands for. Two drivers decode their options like a web form.
+pub(super) fn plus_in_options(scheme: &str) -> &'static str {
+    match &*scheme.to_ascii_lowercase() {
+        "jdbc:postgresql" | "jdbc:mysql" => " ",
+        _ => "+",
     }
 }
 

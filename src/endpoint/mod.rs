@@ -29,9 +29,8 @@ pub(crate) use self::error::{UrlError, UrlWarning};
 pub(crate) use self::host::EndpointHost;
 pub(crate) use self::login::UrlLogin;
 use self::query::UrlQuery;
-pub(crate) use self::store::UrlDialect;
 use self::tls::DatabaseTlsMode;
-pub(crate) use self::tls_options::{AS_LIBPQ, CHECKS_NAME, waives_name};
+pub(crate) use self::tls_options::{AS_LIBPQ, CA_OPTIONS, CHECKS_NAME, waives_name};
 use self::tls_options::{UrlTlsOptions, node_reject_unauthorized};
 use crate::base::url::UrlParts;
 
@@ -74,11 +73,16 @@ pub(crate) enum UrlProtocol {
     Tcp,
 }
 
-/// Whether a URL leads to a gate or to a store. Only a store's URL can turn off just the check of the host name.
+/// What a URL leads to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum EndpointKind {
+pub(crate) enum EndpointKind {
+    /// A gate. Its certificate always has to name its host.
     Gate,
+    /// A store, as the job names it. `PGPORT` and `MYSQL_TCP_PORT` describe that store, so they supply a missing port.
     Store,
+    /// The server behind a listener, or behind a local port of an outer `hold`. Another process connects with this
+    /// URL, so our variables say nothing about its port.
+    Upstream,
 }
 
 /// A parsed scheme, such as `jdbc:postgresql` or `mysql+pymysql`.
@@ -90,7 +94,6 @@ struct UrlScheme {
     driver: String,
     has_tls: bool,
     usual_port: Option<u16>,
-    dialect: UrlDialect,
 }
 
 impl UrlProtocol {
@@ -110,7 +113,7 @@ impl Endpoint {
     /// Reads a URL. If it leads to a local port of an outer `hold`, the result leads to the gate behind that
     /// port. Otherwise the outer `hold` would replace the token.
     pub(crate) fn read(text: &str) -> Result<Endpoint, UrlError> {
-        Endpoint::parse(text)?.resolve_outer_hold_ports()
+        Endpoint::parse(text, EndpointKind::Gate)?.resolve_outer_hold_ports()
     }
 
     fn resolve_outer_hold_ports(self) -> Result<Endpoint, UrlError> {
@@ -126,44 +129,34 @@ impl Endpoint {
                 url.hosts.push(host);
                 continue;
             };
-            let behind = Endpoint::parse(origin)?;
+            let behind = Endpoint::parse(origin, EndpointKind::Upstream)?;
             if behind.protocol != url.protocol {
                 return Err(UrlError::OuterProtocol);
             }
             if url.written_login.is_empty() {
                 url.written_login = behind.written_login;
-                url.login = UrlLogin::read(url.protocol, &url.written_login, &url.rest);
+                url.login = UrlLogin::read(url.protocol, &url.scheme, &url.written_login, &url.rest);
             }
             url.hosts.extend(behind.hosts);
         }
         Ok(url)
     }
 
-    fn parse(text: &str) -> Result<Endpoint, UrlError> {
+    fn parse(text: &str, kind: EndpointKind) -> Result<Endpoint, UrlError> {
         let parts = UrlParts::split(text).ok_or(UrlError::NoUrl)?;
-        Endpoint::of(&parts, UrlDialect::Application, EndpointKind::Gate).map_err(|error| {
-            match parts.has_at_sign_after_hosts() {
-                true => UrlError::AfterLateLogin(Box::new(error)),
-                false => error,
-            }
+        Endpoint::of(&parts, kind).map_err(|error| match parts.has_at_sign_after_hosts() {
+            true => UrlError::AfterLateLogin(Box::new(error)),
+            false => error,
         })
     }
 
-    fn of(parts: &UrlParts<'_>, dialect: UrlDialect, kind: EndpointKind) -> Result<Endpoint, UrlError> {
-        let scheme = UrlScheme::read(parts, dialect)?;
+    fn of(parts: &UrlParts<'_>, kind: EndpointKind) -> Result<Endpoint, UrlError> {
+        let scheme = UrlScheme::read(parts.scheme)?;
         let may_show_password = parts.has_at_sign_after_hosts();
         let mut options = UrlQuery::read(parts, scheme.protocol);
-        let hosts = hosts::take(parts, &scheme, &mut options)?;
-        let given = options.clone().take_all(|_| true);
-        let mut tls = match dialect {
-            UrlDialect::Application => take_tls(&scheme, &mut options)?,
-            UrlDialect::Bypass => store::tls_for_bypass(&scheme, &mut options),
-        };
-        if kind == EndpointKind::Store
-            && matches!(scheme.protocol, UrlProtocol::Postgres | UrlProtocol::Mysql)
-        {
-            tls.update_waives_name(given, scheme.protocol == UrlProtocol::Postgres);
-        }
+        let hosts = hosts::take(parts, &scheme, kind, &mut options)?;
+        let mut tls = take_tls(&scheme, &mut options)?;
+        tls.waives_name &= kind != EndpointKind::Gate;
         options
             .warnings
             .extend(tls.unused.iter().cloned().map(UrlWarning::UnusedOption));
@@ -180,7 +173,7 @@ impl Endpoint {
             protocol: scheme.protocol,
             hosts: places,
             client_picks_host: options.has("targetsessionattrs targetservertype"),
-            login: UrlLogin::read(scheme.protocol, parts.login, &options.rest()),
+            login: UrlLogin::read(scheme.protocol, parts.scheme, parts.login, &options.rest()),
             rest: options.rest(),
             options: options.take_all(|_| true),
             warnings: options.warnings,
@@ -261,11 +254,16 @@ impl Endpoint {
 }
 
 impl UrlScheme {
-    fn read(parts: &UrlParts<'_>, dialect: UrlDialect) -> Result<UrlScheme, UrlError> {
+    fn read(scheme: &str) -> Result<UrlScheme, UrlError> {
+        let parts = UrlParts {
+            scheme,
+            login: "",
+            hosts: "",
+            rest: "",
+        };
         let family = parts.family();
-        let written = parts.scheme.to_ascii_lowercase();
+        let written = scheme.to_ascii_lowercase();
         let driver = match written.split_once('+') {
-            _ if dialect == UrlDialect::Bypass => "",
             Some((_, driver)) => driver,
             None if written.starts_with("jdbc:") => "jdbc",
             None => "",
@@ -282,8 +280,7 @@ impl UrlScheme {
             family,
             driver: driver.to_owned(),
             has_tls,
-            usual_port: dialect.port(protocol).or(usual_port),
-            dialect,
+            usual_port,
         })
     }
 
@@ -308,6 +305,7 @@ impl UrlScheme {
 fn take_tls(scheme: &UrlScheme, options: &mut UrlQuery) -> Result<UrlTlsOptions, UrlError> {
     match scheme.protocol {
         UrlProtocol::Redis if scheme.has_tls => Ok(UrlTlsOptions::of_redis(
+            scheme,
             &options.take_all(UrlTlsOptions::is_for_tls),
         )),
         UrlProtocol::Http if scheme.has_tls => Ok(UrlTlsOptions::with(DatabaseTlsMode::Require)),
@@ -315,9 +313,11 @@ fn take_tls(scheme: &UrlScheme, options: &mut UrlQuery) -> Result<UrlTlsOptions,
             Ok(UrlTlsOptions::with(DatabaseTlsMode::Disable))
         }
         UrlProtocol::Postgres | UrlProtocol::Mysql => {
-            let given = options.clone().take_all(UrlTlsOptions::is_for_tls);
+            let given = options
+                .clone()
+                .take_all(|one| UrlTlsOptions::is_for_tls(one) || one.is_named(AS_LIBPQ));
             let is_postgres = scheme.protocol == UrlProtocol::Postgres;
-            let tls = UrlTlsOptions::of_database(&given, is_postgres, &scheme.driver)?;
+            let tls = UrlTlsOptions::of_database(scheme, &given)?;
             if tls.mode != DatabaseTlsMode::Disable {
                 options.take_all(UrlTlsOptions::is_for_tls);
                 options.extend(tls.option_to_disable_tls.clone());
@@ -371,15 +371,18 @@ pub(crate) const SCHEMES: [(&str, UrlProtocol, bool, Option<u16>); 14] = [
     ("tcp", UrlProtocol::Tcp, false, None),
 ];
 /// The variable that tells an inner `hold` which gate is behind each local port: `PORT=ORIGIN`, separated by
-/// spaces. Older versions read it too.
+/// spaces. The inner `hold` may be of the last release.
 pub(crate) const GATES: &str = "FENCEGATE_HOLD_GATES";
 #[cfg(test)]
 mod tests {
-    use super::Endpoint;
+    use super::{Endpoint, EndpointKind};
 
     /// The job's URL, and the one for an inner `hold`.
     fn both(text: &str, gates: &str) -> String {
-        let url = Endpoint::parse(text).unwrap().behind(gates).unwrap();
+        let url = Endpoint::parse(text, EndpointKind::Gate)
+            .unwrap()
+            .behind(gates)
+            .unwrap();
         format!("{} {}", url.local(&[9]), url.origin())
     }
 

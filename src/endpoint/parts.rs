@@ -77,7 +77,7 @@ impl Endpoint {
     }
 
     pub(crate) fn has_certificate(&self) -> bool {
-        self.hosts[0].tls_options.pair.is_some()
+        self.hosts[0].tls_options.mode != DatabaseTlsMode::Disable && self.hosts[0].tls_options.pair.is_some()
     }
 
     /// The file with the CA certificates, if the server's certificate is checked.
@@ -159,7 +159,11 @@ impl Endpoint {
             (true, true) => DatabaseTlsMode::VerifyCa,
             (false, _) => DatabaseTlsMode::Require,
         };
-        DatabaseTls::new(mode, options.ca.clone(), options.pair.clone())
+        DatabaseTls {
+            mode,
+            ca_file: options.ca.clone().filter(|_| self.checks_certificate()),
+            pair: options.pair.clone(),
+        }
     }
 
     pub(crate) fn is_database(&self) -> bool {

@@ -3,12 +3,15 @@
 
 use std::path::PathBuf;
 
-use super::options::normalize;
+use super::options::{UrlOptions, normalize};
+use super::tls_options::UrlTlsOptions;
+use super::{UrlError, UrlScheme};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct DatabaseTls {
     pub(crate) mode: DatabaseTlsMode,
-    /// The file with the CA certificates. Without one, the default CAs are used.
+    /// The file with the CA certificates. Without one, the default CAs are used. With one, even the mode `Prefer`
+    /// checks the certificate and its name.
     pub(crate) ca_file: Option<PathBuf>,
     /// The client's certificate and its key.
     pub(crate) pair: Option<(PathBuf, PathBuf)>,
@@ -46,16 +49,28 @@ impl DatabaseTlsMode {
 }
 
 impl DatabaseTls {
-    /// Without a CA file, `VerifyCa` becomes `VerifyFull`. Anybody can get a certificate from a public CA for some name.
-    pub(crate) fn new(
-        mode: DatabaseTlsMode,
-        ca_file: Option<PathBuf>,
-        pair: Option<(PathBuf, PathBuf)>,
-    ) -> DatabaseTls {
-        let mode = match mode {
-            DatabaseTlsMode::VerifyCa if ca_file.is_none() => DatabaseTlsMode::VerifyFull,
-            mode => mode,
-        };
-        DatabaseTls { mode, ca_file, pair }
+    /// What the options of a database's URL say about TLS. They must already have their defaults from variables and
+    /// files. The rules are those for the URL of a store.
+    pub(crate) fn of_options(scheme: &str, options: &UrlOptions) -> Result<DatabaseTls, UrlError> {
+        let tls = UrlTlsOptions::of_complete(&UrlScheme::read(scheme)?, options)?;
+        let checks = tls.mode != DatabaseTlsMode::Disable && tls.checks_certificate;
+        Ok(DatabaseTls {
+            mode: match tls.mode {
+                DatabaseTlsMode::Require if checks && tls.waives_name => DatabaseTlsMode::VerifyCa,
+                DatabaseTlsMode::Require if checks => DatabaseTlsMode::VerifyFull,
+                mode => mode,
+            },
+            ca_file: tls.ca.filter(|_| checks),
+            pair: tls.pair.filter(|_| tls.mode != DatabaseTlsMode::Disable),
+        })
+    }
+
+    /// Whether a connection with TLS checks the server's certificate.
+    pub(crate) fn checks_certificate(&self) -> bool {
+        match self.mode {
+            DatabaseTlsMode::Disable | DatabaseTlsMode::Require => false,
+            DatabaseTlsMode::Allow | DatabaseTlsMode::Prefer => self.ca_file.is_some(),
+            DatabaseTlsMode::VerifyCa | DatabaseTlsMode::VerifyFull => true,
+        }
     }
 }

@@ -1,13 +1,16 @@
 //! Parses the TLS options in the URL of Redis or of a database, in the spellings of the usual drivers. `hold` has to
 //! add the token to the traffic of its job (the user's command). So it makes the TLS connection instead of the job's
-//! driver, and follows these options itself.
+//! driver, and follows these options itself. A lock's URL in a database is read by the same rules.
+//!
+//! Where drivers differ, the strictest reading counts. So `require` checks the certificate and its name, although
+//! libpq would check nothing. Only an option that says so turns a check off.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::UrlError;
 use super::options::{UrlOption, UrlOptions, first, flag};
 use super::tls::DatabaseTlsMode;
+use super::{UrlError, UrlProtocol, UrlScheme};
 use crate::base::percent::decoded;
 
 /// What a URL says about TLS.
@@ -29,7 +32,7 @@ pub(super) struct UrlTlsOptions {
     pub(super) pair: Option<(PathBuf, PathBuf)>,
     /// The option to add to the job's URL, so that its driver doesn't insist on TLS to the local port.
     pub(super) option_to_disable_tls: Option<String>,
-    /// These settings as URL options, for a nested `hold` that the job starts. Older versions can read them too.
+    /// These settings as URL options, for a nested `hold` that the job starts. It may be of the last release.
     pub(super) query: Vec<UrlOption>,
 }
 
@@ -56,43 +59,37 @@ impl UrlTlsOptions {
     }
 
     /// Parses the options of a `rediss://` URL.
-    pub(super) fn of_redis(given: &UrlOptions) -> UrlTlsOptions {
-        UrlTlsOptions::with(DatabaseTlsMode::Require).with_files(given)
+    pub(super) fn of_redis(scheme: &UrlScheme, given: &UrlOptions) -> UrlTlsOptions {
+        UrlTlsOptions::with(DatabaseTlsMode::Require).with_files(scheme, given)
     }
 
-    /// Parses the options for PostgreSQL or MySQL. `driver` is `jdbc`, the part after the `+` in the scheme, or empty.
-    pub(super) fn of_database(
-        given: &UrlOptions,
-        is_postgres: bool,
-        driver: &str,
-    ) -> Result<UrlTlsOptions, UrlError> {
+    /// Parses the options for PostgreSQL or MySQL, and takes their defaults from libpq's variables.
+    pub(super) fn of_database(scheme: &UrlScheme, given: &UrlOptions) -> Result<UrlTlsOptions, UrlError> {
+        let (is_postgres, driver) = (scheme.protocol == UrlProtocol::Postgres, &*scheme.driver);
         let inherited = from_environment(is_postgres && driver != "jdbc");
         let has_own_mode = given.find("sslmode ssl").is_some();
         let counts = |one: &&UrlOption| !has_own_mode || one.name != "sslmode";
         let defaults = inherited.0.iter().filter(counts);
         let all = UrlOptions(defaults.chain(&given.0).cloned().collect());
-        // SQLAlchemy's drivers for MySQL insist on TLS if the URL names a CA file or a client certificate.
-        let has_file = !is_postgres && !driver.is_empty() && all.find("sslca sslcert").is_some();
-        let mode = mode(&all)?.unwrap_or(if has_file {
-            DatabaseTlsMode::Require
-        } else {
-            DatabaseTlsMode::Prefer
-        });
+        let mut options = UrlTlsOptions::of_complete(scheme, &all)?;
         let own = given.find("sslmode").map(|own| &*own.written_name);
         let name = own.unwrap_or(if is_postgres { "sslmode" } else { "ssl-mode" });
         let off = word_for_off(is_postgres);
         let is_inherited = inherited.find("sslmode").is_some();
-        let mut options = UrlTlsOptions::with(mode);
-        options.query.extend(match mode {
-            DatabaseTlsMode::Disable => Some(UrlOption::new(name, off)),
-            DatabaseTlsMode::Allow | DatabaseTlsMode::Prefer => {
-                (is_postgres && has_own_mode).then(|| UrlOption::new(name, "prefer"))
+        let word = match options.mode {
+            DatabaseTlsMode::Disable => Some(off),
+            DatabaseTlsMode::Allow | DatabaseTlsMode::Prefer if is_postgres => {
+                has_own_mode.then_some("prefer")
             }
+            DatabaseTlsMode::Allow | DatabaseTlsMode::Prefer => options.ca.is_some().then_some("PREFERRED"),
             DatabaseTlsMode::Require | DatabaseTlsMode::VerifyCa | DatabaseTlsMode::VerifyFull => {
-                Some(UrlOption::new(name, "require"))
+                Some("require")
             }
-        });
-        if mode == DatabaseTlsMode::Disable {
+        };
+        options
+            .query
+            .splice(0..0, word.map(|word| UrlOption::new(name, word)));
+        if options.mode == DatabaseTlsMode::Disable {
             return Ok(options);
         }
         options.option_to_disable_tls = match driver {
@@ -101,28 +98,22 @@ impl UrlTlsOptions {
             "pg8000" | "pymysql" | "aiomysql" | "asyncmy" | "mysqlconnector" => None,
             _ => (own.is_some() || is_inherited).then(|| format!("{name}={off}")),
         };
-        Ok(options.with_files(&all))
+        Ok(options)
     }
 
-    /// Options that always check the certificate. Only the files are taken from `given`.
-    pub(super) fn always_checking(
-        mode: DatabaseTlsMode,
-        given: UrlOptions,
-        is_postgres: bool,
-    ) -> UrlTlsOptions {
-        let mut all = from_environment(is_postgres);
-        all.0.extend(given.0);
-        UrlTlsOptions {
-            checks_certificate: true,
-            ..UrlTlsOptions::with(mode).with_files(&all)
+    /// Parses options for PostgreSQL or MySQL that already have their defaults.
+    pub(super) fn of_complete(scheme: &UrlScheme, all: &UrlOptions) -> Result<UrlTlsOptions, UrlError> {
+        let mut options = UrlTlsOptions::with(mode(scheme, all)?).with_files(scheme, all);
+        options.waives_name = options.ca.is_some() && waives_name(all);
+        if options.mode != DatabaseTlsMode::Disable {
+            return Ok(options);
         }
-    }
-
-    /// Sets the field `waives_name` from the function [`waives_name`]. `given` has all options of a database's URL.
-    pub(super) fn update_waives_name(&mut self, given: UrlOptions, is_postgres: bool) {
-        let mut all = from_environment(is_postgres);
-        all.0.extend(given.0);
-        self.waives_name = self.ca.is_some() && waives_name(&all);
+        // A direct write is tried with TLS in any case, so it needs the files.
+        Ok(UrlTlsOptions {
+            ca: options.ca,
+            pair: options.pair,
+            ..UrlTlsOptions::with(DatabaseTlsMode::Disable)
+        })
     }
 
     /// The same files, for TLS with a checked certificate.
@@ -142,20 +133,21 @@ impl UrlTlsOptions {
         }
     }
 
-    fn with_files(mut self, given: &UrlOptions) -> UrlTlsOptions {
+    fn with_files(mut self, scheme: &UrlScheme, given: &UrlOptions) -> UrlTlsOptions {
         let mut file = |names: &str| {
             let path = given.get(names).filter(|path| *path != "system")?;
             self.query.push(UrlOption::new(first(names), path));
             Some(super::named_file(path))
         };
-        self.ca = file("sslrootcert sslca sslcacerts sslcafile serversslcert");
+        self.ca = file(CA_OPTIONS);
         let cert = file("sslcert sslcertfile");
         // One file may have both the certificate and its key.
         let key = file("sslkey sslkeyfile").or(cert.clone());
         self.pair = cert.zip(key);
         // As in the databases' own clients: a check gains nothing if a connection without TLS is accepted too.
         self.checks_certificate = self.mode == DatabaseTlsMode::Require || self.ca.is_some();
-        if given.0.iter().any(disables_verification) {
+        let skips_check = skips_check(scheme, given);
+        if skips_check {
             self.checks_certificate = false;
             self.query.push(UrlOption::new("ssl_cert_reqs", "none"));
         }
@@ -163,7 +155,7 @@ impl UrlTlsOptions {
             .0
             .iter()
             .find(|one| demands_check(one))
-            .filter(|_| !given.0.iter().any(disables_verification));
+            .filter(|_| !skips_check);
         self.demands_check = demand.map(|one| one.written_name.clone());
         let unused = given
             .0
@@ -222,21 +214,49 @@ pub(crate) fn waives_name(options: &UrlOptions) -> bool {
     let mode = options.get("sslmode").and_then(DatabaseTlsMode::read);
     let is_asked_for = options.flag(AS_LIBPQ).is_ok_and(|flag| flag == Some(true))
         || options.flag(CHECKS_NAME).is_ok_and(|flag| flag == Some(false));
-    is_asked_for && matches!(mode, Some(DatabaseTlsMode::Require | DatabaseTlsMode::VerifyCa))
+    is_asked_for
+        && !demands_name(options)
+        && matches!(mode, Some(DatabaseTlsMode::Require | DatabaseTlsMode::VerifyCa))
 }
 
-/// Whether the option says that the certificate is not to be checked.
-fn disables_verification(setting: &UrlOption) -> bool {
-    let is = |values: &[&str]| values.contains(&&*setting.value.to_ascii_lowercase());
-    match &*setting.name {
-        "sslcertreqs" => is(&["none", "cert_none", "0"]),
-        "sslmode" | "tls" => is(&["trust", "no-verify", "skip-verify"]),
-        "ssl" => node_reject_unauthorized(setting) == Some(false),
-        "sslfactory" => setting.value.ends_with(".NonValidatingFactory"),
-        "skipverify" | "trustservercertificate" => setting.is_on(),
-        "verifyservercertificate" => !setting.is_on(),
-        _ => false,
-    }
+/// Whether an option besides the mode demands a check of the certificate's name.
+fn demands_name(given: &UrlOptions) -> bool {
+    is_on(given, "sslverifyidentity sslcheckhostname sslverifyservercert")
+        || has_value(given, "sslaccept", "strict")
+        || has_value(given, "sslfactory", "org.postgresql.ssl.defaultjavasslfactory")
+}
+
+/// Whether an option besides the mode demands a check of the certificate.
+fn demands_certificate(given: &UrlOptions) -> bool {
+    demands_name(given) || is_on(given, "sslverifycert verifyservercertificate")
+}
+
+/// Whether the options say that the certificate is not to be checked.
+fn skips_check(scheme: &UrlScheme, given: &UrlOptions) -> bool {
+    let is_jdbc = scheme.driver == "jdbc";
+    let overrides_mode = has_value(given, "sslcertreqs", "none cert_none 0")
+        || has_value(given, "skipverify trustservercertificate", "true 1 yes on")
+        || has_value(given, "sslfactory", "org.postgresql.ssl.nonvalidatingfactory")
+        || scheme.protocol == UrlProtocol::Postgres && has_value(given, "sslmode", "no-verify");
+    // These spellings count only if nothing else in the URL suggests a check.
+    let is_hinted = has_value(given, "tls", "trust no-verify skip-verify")
+        || is_jdbc && has_value(given, "sslmode", "trust")
+        || given.find("ssl").and_then(node_reject_unauthorized) == Some(false)
+        || scheme.family != "mariadb" && has_value(given, "verifyservercertificate", "false 0 no off")
+        || given.find(MODE_OPTIONS).is_none() && has_value(given, "sslaccept", "accept_invalid_certs");
+    let suggests_check = given.get(CA_OPTIONS).is_some() || given.0.iter().any(demands_check);
+    overrides_mode && !demands_certificate(given) || is_hinted && !suggests_check
+}
+
+/// Whether the last option with one of these names has one of these values, in any letter case.
+fn has_value(given: &UrlOptions, names: &str, values: &str) -> bool {
+    let is_among = |own: &str| values.split(' ').any(|value| value.eq_ignore_ascii_case(own));
+    given.get(names).is_some_and(is_among)
+}
+
+/// Whether any option with one of these names is on.
+fn is_on(given: &UrlOptions, names: &str) -> bool {
+    given.0.iter().any(|one| one.is_named(names) && one.is_on())
 }
 
 /// Decodes a part of a URL. Clients take a part with a stray `%` as it is.
@@ -245,21 +265,42 @@ pub(super) fn unescaped(text: &str) -> String {
     plain.unwrap_or_else(|| text.to_owned())
 }
 
-/// The mode that the options ask for, if they do.
-fn mode(given: &UrlOptions) -> Result<Option<DatabaseTlsMode>, UrlError> {
-    let is_on = |names| given.find(names).is_some_and(UrlOption::is_on);
-    let Some(setting) = given.find("sslmode").or_else(|| given.find("ssl usessl tls")) else {
-        let is_required = is_on("requiressl sslverifycert sslverifyidentity")
-            || given
-                .find("sslrootcert")
-                .is_some_and(|file| file.value == "system");
-        let off = is_on("ssldisabled").then_some(DatabaseTlsMode::Disable);
-        return Ok(off.or(is_required.then_some(DatabaseTlsMode::Require)));
+/// The mode that the options ask for: `Disable`, `Prefer` or `Require`.
+fn mode(scheme: &UrlScheme, given: &UrlOptions) -> Result<DatabaseTlsMode, UrlError> {
+    let written = match given.find("sslmode").filter(|one| !one.value.is_empty()) {
+        Some(setting) => Some(mode_of(setting)?),
+        None => {
+            let switches = given.0.iter().filter(|one| one.is_named("ssl usessl tls"));
+            switches
+                .map(mode_of)
+                .collect::<Result<Vec<_>, _>>()?
+                .into_iter()
+                .max()
+        }
     };
+    // MySQL's own client insists on TLS if it gets a CA file. SQLAlchemy's drivers also do so for a client certificate.
+    let is_implied_for_mysql = given.get(CA_OPTIONS).is_some()
+        || !scheme.driver.is_empty() && given.find("sslcert").is_some()
+        || is_on(given, "trustservercertificate")
+        || has_value(given, "sslaccept", "accept_invalid_certs");
+    let is_implied = is_on(given, "requiressl")
+        || has_value(given, "sslrootcert", "system")
+        || scheme.protocol == UrlProtocol::Mysql && is_implied_for_mysql;
+    Ok(match written {
+        Some(DatabaseTlsMode::Disable) => DatabaseTlsMode::Disable,
+        None if given.find("ssldisabled").is_some_and(UrlOption::is_on) => DatabaseTlsMode::Disable,
+        _ if demands_certificate(given) => DatabaseTlsMode::Require,
+        Some(mode) => mode,
+        None if is_implied => DatabaseTlsMode::Require,
+        None => DatabaseTlsMode::Prefer,
+    })
+}
+
+/// The mode in one of the [`MODE_OPTIONS`].
+fn mode_of(setting: &UrlOption) -> Result<DatabaseTlsMode, UrlError> {
     let value = setting.value.to_ascii_lowercase();
-    Ok(Some(match &*value {
+    Ok(match &*value {
         _ if !setting.is_on() || value.starts_with("disable") => DatabaseTlsMode::Disable,
-        "" if setting.name == "sslmode" => return Ok(None),
         "allow" | "prefer" | "preferred" => DatabaseTlsMode::Prefer,
         "" | "trust" | "no-verify" | "skip-verify" => DatabaseTlsMode::Require,
         _ if flag(&value).is_some() || node_reject_unauthorized(setting).is_some() => {
@@ -267,7 +308,7 @@ fn mode(given: &UrlOptions) -> Result<Option<DatabaseTlsMode>, UrlError> {
         }
         _ if value.starts_with("require") || value.starts_with("verify") => DatabaseTlsMode::Require,
         _ => return Err(UrlError::UnknownTlsMode),
-    }))
+    })
 }
 
 /// libpq's variables, as options.
@@ -280,6 +321,9 @@ fn from_environment(is_read: bool) -> UrlOptions {
     UrlOptions(names.filter_map(read).collect())
 }
 
+const MODE_OPTIONS: &str = "sslmode ssl usessl tls";
+/// The spellings of the option for the CA file.
+pub(crate) const CA_OPTIONS: &str = "sslrootcert sslca sslcacerts sslcafile serversslcert";
 /// The options about TLS that [`UrlTlsOptions::is_for_tls`] can't recognise by their prefix.
 const OTHER_NAMES: &str =
     "usessl requiressl serversslcert skipverify trustservercertificate verifyservercertificate";

@@ -30,7 +30,6 @@ mod redis;
 mod runs;
 mod sql;
 mod status;
-mod store_url;
 mod wait_reason;
 mod zookeeper;
 
@@ -50,7 +49,6 @@ pub use self::observer::{LockChanges, LockObserver, LockState};
 pub(crate) use self::open_error::OpenLockError;
 pub(crate) use self::opening::{LockRequest, OpenedLock, follow, open_named};
 pub(crate) use self::password::named_file;
-pub use self::postgres::PostgresConnector;
 pub(crate) use self::postgres::is_direct_service as is_direct_postgres_service;
 pub(crate) use self::recorder::RunRecorder;
 pub(crate) use self::redis::sentinel_service;
@@ -58,13 +56,11 @@ pub(crate) use self::redis::{RedisDatabase, redis_database};
 use self::runs::StoredRuns;
 pub(crate) use self::runs::{JobRun, RunsError};
 pub(crate) use self::status::{LockStatus, RunHistory};
-pub use self::store_url::StoreUrl;
 pub(crate) use self::wait_reason::{AcquireProgress, WaitReason};
 use crate::base::url::{UrlParts, UrlRedactor};
 use crate::base::{Moment, Secret, Token, TokenFormat};
 pub(crate) use crate::clients::variable;
 use crate::endpoint::lock_url::{LockUrl, LockUrlError, LockUrlForm};
-pub use crate::net::command::helper_pid;
 pub(crate) use crate::net::command::is_helper;
 
 /// The client of one lock at a lock service.
@@ -401,7 +397,7 @@ impl ServiceUrl {
             && let Ok(url) = self.read(service, &mut warnings)
             && service.form == LockUrlForm::Database
         {
-            // Only a database's client knows which environment variables it ignores. Creating it doesn't connect.
+            // Only a database's client knows which of the user's files it can't use. Creating it doesn't connect.
             let _right_since_parse = (service.open)(&url, OBSERVER_TTL, &mut warnings);
         }
         warnings

@@ -13,7 +13,7 @@ use super::draft::{ConfigDraft, shell_quote};
 use super::stores::{self, DataModel};
 use crate::base::url::UrlParts;
 use crate::clients::with_step_timeout;
-use crate::endpoint::{Endpoint, UrlError};
+use crate::endpoint::{Endpoint, EndpointKind, UrlError};
 
 /// The reason why `init` refuses a store's URL.
 #[derive(Debug, thiserror::Error)]
@@ -50,7 +50,7 @@ struct ServerUrls {
 /// Parses a store's URL, and checks that it doesn't overlap with one of the `earlier` URLs.
 pub(crate) fn parse_store_url(text: &str, earlier: &[Endpoint]) -> Result<Endpoint, StoreUrlError> {
     let parts = UrlParts::split(text).ok_or(StoreUrlError::NoUrl)?;
-    let url = stores::endpoint_of(parts)?;
+    let url = stores::endpoint_of(parts, EndpointKind::Store)?;
     if stores::driver_for(&url).profile().data == DataModel::Unknown {
         return Err(StoreUrlError::UnknownData);
     }

@@ -6,7 +6,7 @@ use std::io;
 use super::draft::existing::ExistingListener;
 use super::stores::endpoint_of;
 use crate::base::url::{UrlHost, UrlParts};
-use crate::endpoint::{Endpoint, UrlError};
+use crate::endpoint::{Endpoint, EndpointKind, UrlError};
 
 impl ExistingListener {
     /// The store's URL, with the same TLS settings as the gate's connections, and without a login.
@@ -33,8 +33,9 @@ impl ExistingListener {
                     port: Some(port),
                     ..
                 }),
-            ) => endpoint_of(UrlParts { hosts, ..parts })?.for_sibling_listener(&name, port)?,
-            _ => endpoint_of(parts)?,
+            ) => endpoint_of(UrlParts { hosts, ..parts }, EndpointKind::Upstream)?
+                .for_sibling_listener(&name, port)?,
+            _ => endpoint_of(parts, EndpointKind::Upstream)?,
         };
         if tls.is_object() {
             let authority = tls["ca_file"].as_str().map(Into::into);

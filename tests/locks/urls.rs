@@ -1,12 +1,11 @@
-//! Two versions of `hold` take the same lock for the same URL. The tests whose names begin with `released`
-//! also pass with the program of 0.1.0 in `FENCEGATE_BIN`.
+//! A lock's URL keeps its key, so that two versions of `hold` exclude each other, and no message shows its password.
 
 use crate::harness::etcd::Etcd;
 use crate::harness::redis::Server;
 use crate::locks::hold::{hold, run};
 
-/// What follows the host, and the lock that 0.1.0 takes for it.
-const RELEASED: [(&str, &str); 13] = [
+/// What follows the host, and the lock that it names.
+const NAMES: [(&str, &str); 13] = [
     ("/job", "job"),
     ("/2/job", "2/job"),
     ("/0", "0"),
@@ -23,13 +22,13 @@ const RELEASED: [(&str, &str); 13] = [
 ];
 
 #[test]
-fn released_urls_of_redis_keep_their_database_and_key() {
+fn urls_of_redis_keep_their_database_and_key() {
     let server = Server::start();
     let script = format!(
         "redis-cli -p {} --raw KEYS '*' | grep -v :fencing-token",
         server.port
     );
-    for (rest, name) in RELEASED {
+    for (rest, name) in NAMES {
         let url = format!("redis://127.0.0.1:{}{rest}", server.port);
         let output = hold(&url, &["--try"], &script).output().unwrap();
         assert_eq!(
@@ -41,11 +40,11 @@ fn released_urls_of_redis_keep_their_database_and_key() {
 }
 
 #[test]
-fn released_urls_of_etcd_keep_their_prefix() {
+fn urls_of_etcd_keep_their_prefix() {
     let etcd = Etcd::one();
     let endpoint = etcd.endpoint(0);
     let script = format!("ETCDCTL_API=3 etcdctl --endpoints {endpoint} get --prefix --keys-only ''");
-    for (rest, name) in RELEASED {
+    for (rest, name) in NAMES {
         let url = endpoint.replace("http://", "etcd://") + rest;
         let output = hold(&url, &["--try"], &script).output().unwrap();
         let key = String::from_utf8_lossy(&output.stdout);

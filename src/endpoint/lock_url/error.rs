@@ -1,7 +1,5 @@
 //! The errors in a lock's URL that are the same for all lock services. Each service has its own errors too.
 
-use std::fmt;
-
 /// Why a lock's URL is invalid. No variant shows a password.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum LockUrlError {
@@ -40,30 +38,10 @@ pub(crate) enum LockUrlError {
     PercentEncoding,
     #[error("a lock's name must be UTF-8 text")]
     NoUtf8,
-    #[error("{subject} URL can't have the option {key:?}")]
-    TakesNoOptions { subject: UrlSubject, key: String },
-    #[error("{subject} URL has an unknown option {key:?}; the options are {}", known.join(", "))]
-    UnknownOption {
-        subject: UrlSubject,
-        key: String,
-        known: Vec<&'static str>,
-    },
-}
-
-/// Whether a URL names a lock or a store. `Display` gives the words that a message puts before "URL" or "host".
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum UrlSubject {
-    Lock,
-    Store,
-}
-
-impl fmt::Display for UrlSubject {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            UrlSubject::Lock => "the lock's",
-            UrlSubject::Store => "the",
-        })
-    }
+    #[error("the lock's URL can't have the option {key:?}")]
+    TakesNoOptions { key: String },
+    #[error("the lock's URL has an unknown option {key:?}; the options are {}", known.join(", "))]
+    UnknownOption { key: String, known: Vec<&'static str> },
 }
 
 pub(super) const ENCODE: &str = "in a password, write %2F for /, %40 for @ and %25 for %";

@@ -66,7 +66,8 @@ pub(super) fn login_error(error: Error, with_tls: bool) -> SqlLoginError {
         }
         Error::Io(IoError::Io(cause)) if is_tls_error(&error) => LockError::Refused(format!(
             "TLS fails: {cause}; name the server's authority with ssl-ca=FILE, and its host as its certificate \
-            does. With --name, ssl-mode=REQUIRED takes any certificate"
+            does. With that file, ssl-mode=VERIFY_CA&ssl_verify_identity=false checks no name. \
+            trustServerCertificate=true takes any certificate"
         )),
         // A server may just close the connection if it shares no cipher with the client.
         Error::Io(IoError::Io(cause)) if with_tls && cause.kind() == ErrorKind::UnexpectedEof => error.into(),

@@ -22,8 +22,6 @@ pub(super) struct MysqlConnector {
     /// The library's options, without TLS.
     options_without_tls: Opts,
     tls: DatabaseTls,
-    /// All versions of fencegate accept this URL, so its certificate checks must not change. See `settings/mod.rs`.
-    is_legacy_url: bool,
     /// The timeout of a login.
     login_max: Duration,
 }
@@ -51,20 +49,19 @@ impl MysqlConnector {
             address: address.clone(),
             options_without_tls: options.into(),
             tls,
-            is_legacy_url: settings.is_legacy_url,
             login_max: settings.login_max,
         }
     }
 
     /// The library's options for one new connection.
-    pub(super) fn options(&self, with_tls: bool) -> Opts {
+    fn options(&self, with_tls: bool) -> Opts {
         OptsBuilder::from_opts(self.options_without_tls.clone())
             .ssl_opts(with_tls.then(|| self.tls_options()))
             .into()
     }
 
     fn tls_options(&self) -> SslOpts {
-        let checks = self.tls.mode >= DatabaseTlsMode::VerifyCa;
+        let checks = self.tls.checks_certificate();
         let files = ClientTlsFiles {
             ca: self.tls.ca_file.clone().filter(|_| checks),
             pair: self.tls.pair.clone(),
@@ -72,10 +69,8 @@ impl MysqlConnector {
         };
         let contents = tls::read(&files, CertRules::Database);
         let bytes = |key| contents.bytes(key).ok().map(<[u8]>::to_vec);
-        let trusts_only_file = files.ca.is_some() && !self.is_legacy_url;
         // If a file can't be read, its path stays in the options, so that the login reports why.
         let mut options = mysql::tls(files.ca, files.pair, None)
-            .with_disable_built_in_roots(trusts_only_file)
             .with_danger_skip_domain_validation(self.tls.mode == DatabaseTlsMode::VerifyCa)
             .with_danger_accept_invalid_certs(!checks);
         if let Some(authorities) = bytes("ca_file") {
@@ -98,7 +93,14 @@ impl MysqlConnector {
             _ => TlsRequirement::Required,
         };
         let logged_in = mysql::log_in_with(self.options(with_tls), need, Some(REQUEST_TIMEOUT)).await;
-        logged_in.map_err(|error| errors::login_error(error, with_tls))
+        logged_in.map_err(|error| {
+            // After a certificate has failed its check, the login must not go on without TLS.
+            let is_final = self.tls.checks_certificate() && mysql::is_tls_error(&error);
+            match errors::login_error(error, with_tls) {
+                error if is_final => SqlLoginError::Other(error.into_lock_error()),
+                error => error,
+            }
+        })
     }
 }
 

@@ -10,10 +10,7 @@ mod settings;
 
 use std::time::Duration;
 
-use mysql_async::Opts;
-
 pub(crate) use self::facts::MysqlFacts;
-use self::login::MysqlConnector;
 use self::session::MysqlHost;
 pub(crate) use self::settings::MysqlUrlError;
 use self::settings::MysqlUrlSettings;
@@ -22,7 +19,6 @@ use super::sql::{LockDatabase, SessionLock, SqlHosts, SqlLease};
 use super::{OBSERVER_TTL, ServiceDescriptor, variable};
 use crate::base::TokenFormat;
 use crate::endpoint::lock_url::{LockUrl, LockUrlForm};
-use crate::endpoint::tls::DatabaseTlsMode;
 
 pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
     schemes: &["mysql", "mariadb", "mysql2"],
@@ -53,15 +49,6 @@ fn database(
     let members = SqlHosts {
         all: hosts.collect(),
         ttl,
-        uses_first_primary: settings.is_legacy_url,
     };
     Ok(LockDatabase::new(members, &url.name))
-}
-
-/// The connection options for the first server of a URL. `StoreUrl` uses them. Only the URL decides the address.
-pub(super) fn server(url: &LockUrl, warnings: &mut Vec<String>) -> Result<Opts, MysqlUrlError> {
-    url.options(settings::LEGACY_OPTIONS)?;
-    let settings = MysqlUrlSettings::read(url, &variable, warnings)?;
-    let login = MysqlConnector::new(&settings, &settings.addresses[0], OBSERVER_TTL);
-    Ok(login.options(settings.tls.mode >= DatabaseTlsMode::Require))
 }

@@ -41,8 +41,8 @@ pub(super) struct MysqlHost {
     ttl: Duration,
     /// The URL has no other host.
     is_only_host: bool,
-    /// All versions of fencegate accept this URL, so all must choose the same server for it. See `settings/mod.rs`.
-    is_legacy_url: bool,
+    /// The URL has both a host and the lock's name.
+    is_fixed: bool,
 }
 
 pub(super) struct MysqlLockSession {
@@ -53,8 +53,6 @@ pub(super) struct MysqlLockSession {
     name: String,
     ttl: Duration,
     is_only_host: bool,
-    /// The server is read-only, but not for this account.
-    overrides_read_only: bool,
 }
 
 /// Runs a connection's statements in a task, because the library can't go on after a dropped call. If this value is
@@ -71,7 +69,7 @@ impl MysqlHost {
             login: MysqlConnector::new(settings, address, ttl),
             ttl,
             is_only_host: settings.addresses.len() == 1,
-            is_legacy_url: settings.is_legacy_url,
+            is_fixed: settings.is_fixed,
         }
     }
 
@@ -107,20 +105,12 @@ impl MysqlHost {
                 .map(|(name, value)| (name, value.unwrap_or_default())),
         );
         warn_if_old(ServerVersion::of_mysql(facts.text("version")), self.shown());
-        let mut server_info = SqlServerInfo {
+        let server_info = SqlServerInfo {
             identity: facts.identity(),
-            role: facts.role(!self.is_only_host && !self.is_legacy_url),
+            role: facts.role(!self.is_only_host),
             round_trip,
             warnings: facts.warnings((purpose == SessionPurpose::SessionLock).then_some(self.ttl)),
         };
-        // All versions of `hold` must choose the same server for a legacy URL: the first one that lets them write.
-        let is_legacy_lock = self.is_legacy_url && !name.is_empty();
-        let overrides_read_only =
-            is_legacy_lock && server_info.role != SqlServerRole::Primary && runner.may_write().await?;
-        if overrides_read_only {
-            server_info.role = SqlServerRole::Primary;
-            server_info.warnings.push(READ_ONLY_WARNING.into());
-        }
         Ok(MysqlLockSession {
             runner,
             server_info,
@@ -128,7 +118,6 @@ impl MysqlHost {
             name: name.to_owned(),
             ttl: self.ttl,
             is_only_host: self.is_only_host,
-            overrides_read_only,
         })
     }
 }
@@ -148,7 +137,15 @@ impl SqlHost for MysqlHost {
 
     async fn open(&self, name: &str, purpose: SessionPurpose) -> Result<MysqlLockSession, LockError> {
         let (connection, end) = self.login.log_in().await?;
-        within(LOGIN_MAX, self.prepare(connection, end, name, purpose)).await
+        let mut session = within(LOGIN_MAX, self.prepare(connection, end, name, purpose)).await?;
+        // With such a URL, a `hold` of the last release can take the lock on the first server that lets it write. So
+        // this client must not pass that server by. A read-only client names no lock.
+        let may_be_taken_here = self.is_fixed && !self.is_only_host && !name.is_empty();
+        let is_replica = session.server_info.role != SqlServerRole::Primary;
+        if may_be_taken_here && is_replica && within(LOGIN_MAX, session.runner.may_write()).await? {
+            return Err(LockError::Refused(WRITABLE_REPLICA.into()));
+        }
+        Ok(session)
     }
 }
 
@@ -364,16 +361,7 @@ impl MysqlLockSession {
             .fold(statement.to_owned(), |text, (word, meaning)| {
                 text.replace(word, meaning)
             });
-        statement
-            .replace(
-                "{is_writable}",
-                if self.overrides_read_only {
-                    "TRUE"
-                } else {
-                    IS_WRITABLE
-                },
-            )
-            .replace("{name}", &name)
+        statement.replace("{name}", &name)
     }
 }
 
@@ -415,7 +403,7 @@ const TRANSACTIONS: &str =
     "COMMIT AND NO CHAIN NO RELEASE; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE";
 
 /// MySQL's SQL for the placeholders in the statements of this file and of `src/locks/sql/`.
-const PLACEHOLDERS: [(&str, &str); 15] = [
+const PLACEHOLDERS: [(&str, &str); 16] = [
     ("{locks}", "fencegate_locks"),
     ("{leases}", "fencegate_leases"),
     ("{runs}", "fencegate_runs"),
@@ -435,6 +423,7 @@ const PLACEHOLDERS: [(&str, &str); 15] = [
     ("{own_user}", OWN_USER),
     ("{create_locks}", CREATE_LOCKS_TABLE),
     ("{open_schema}", ""),
+    ("{is_writable}", IS_WRITABLE),
 ];
 /// The session's account as a `GRANT` names it. It is split at the last `@`, because a user's name may contain one.
 const OWN_USER: &str = "CONCAT(QUOTE(LEFT(CURRENT_USER(), CHAR_LENGTH(CURRENT_USER()) - LOCATE('@', REVERSE(CURRENT_USER())))), \
@@ -463,7 +452,7 @@ const STATE: &str =
 
 const WRITE_NOTHING: &str = "UPDATE fencegate_locks SET epoch = 0 WHERE FALSE";
 
-const READ_ONLY_WARNING: &str = "the lock is on a server with read_only, because this account may write there; it \
-    excludes no holder on the primary. Use an account without that right, or --name, for all holders at once";
+const WRITABLE_REPLICA: &str = "this server is a replica, but lets this account write, so another holder may have the lock \
+    here; give the replica read_only and use an account that can't override it, or name the primary first";
 const NON_DURABLE_ENGINES: [&str; 2] = ["MEMORY", "MYISAM"];
 const OTHER_CONNECTION: &str = "a different connection answered, or the server has become read-only; behind a proxy, use --lease on all hosts of the job";

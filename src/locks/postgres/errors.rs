@@ -41,6 +41,10 @@ pub(super) fn login_error(error: Error) -> SqlLoginError {
     );
     let lock_error = match error.code().map(SqlState::code) {
         Some("28P01") => refused(&text, &check),
+        Some("28000" | "08P01") if text.contains("channel binding") => {
+            let hint = "if a proxy in front of the server ends TLS, add channel_binding=disable";
+            return refused(&text, hint).into();
+        }
         Some("28000") => refused(&text, "check the user, and the lines for it in pg_hba.conf"),
         Some("42704") if text.contains("idle_session_timeout") => {
             return refused(&text, "PostgreSQL 14 or newer is needed").into();
@@ -49,7 +53,7 @@ pub(super) fn login_error(error: Error) -> SqlLoginError {
         Some("08P01") if text.contains("startup parameter") => {
             return refused(
                 &text,
-                &format!("this is a pooler, so {POOLER_HINT}. With --lease, the URL must have no `options`"),
+                &format!("this is a pooler, so {POOLER_HINT}. With --lease, the URL must have no `options`, and PGOPTIONS must be unset"),
             )
             .into();
         }

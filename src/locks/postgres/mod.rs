@@ -10,7 +10,6 @@ mod settings;
 
 use std::time::Duration;
 
-pub use self::server::PostgresConnector;
 use self::session::PostgresHost;
 use self::settings::PostgresUrlSettings;
 pub(crate) use self::settings::{PostgresUrlError, is_direct_service};
@@ -48,23 +47,6 @@ fn database(
     let members = SqlHosts {
         all: hosts.collect::<Result<_, _>>()?,
         ttl,
-        uses_first_primary: settings.is_legacy_url,
     };
     Ok(LockDatabase::new(members, &url.name))
-}
-
-/// The connection settings for the first server of a URL. `StoreUrl` uses them. Only the URL decides the address.
-pub(super) fn server(
-    url: &LockUrl,
-    warnings: &mut Vec<String>,
-) -> Result<PostgresConnector, PostgresUrlError> {
-    url.options(settings::LEGACY_OPTIONS)?;
-    let obeyed = "HOME USER PGUSER PGPASSWORD PGPASSFILE PGSSLROOTCERT";
-    let variables = |name: &str| variable(name).filter(|_| obeyed.split(' ').any(|one| one == name));
-    let mut settings = PostgresUrlSettings::read(url, &variables, warnings)?;
-    settings.tls.pair = None;
-    settings.binding = tokio_postgres::config::ChannelBinding::Disable;
-    let mut server = PostgresConnector::new(&settings, &settings.servers[0], OBSERVER_TTL)?;
-    server.config.application_name("fencegate bypass");
-    Ok(server)
 }

@@ -20,8 +20,8 @@ use crate::net::{NetStream, dial};
 
 /// The settings with which a client connects to one server and logs in.
 #[derive(Clone)]
-pub struct PostgresConnector {
-    pub(crate) config: Config,
+pub(super) struct PostgresConnector {
+    pub(super) config: Config,
     /// `HOST:PORT`, or the path of a socket.
     pub(super) address: String,
     /// The host name for TLS.
@@ -29,8 +29,6 @@ pub struct PostgresConnector {
     tls: DatabaseTls,
     /// `sslnegotiation=direct`: TLS starts at once, without an `SSLRequest`.
     is_direct: bool,
-    /// All versions of fencegate accept this URL, so its certificate checks must not change. See `settings/mod.rs`.
-    is_legacy_url: bool,
     login_max: Duration,
     keepalive: Duration,
 }
@@ -63,7 +61,6 @@ impl PostgresConnector {
             name: host.name.clone(),
             tls,
             is_direct: settings.is_direct,
-            is_legacy_url: settings.is_legacy_url,
             login_max: settings.login_max,
             keepalive: keepalive(ttl),
         })
@@ -94,11 +91,8 @@ impl PostgresConnector {
     fn unreachable(&self, error: &io::Error, with_tls: bool) -> SqlLoginError {
         match error.kind() {
             ErrorKind::Unsupported => SqlLoginError::TlsNotOffered,
-            ErrorKind::InvalidData if self.tls.mode >= DatabaseTlsMode::VerifyCa => {
-                let more = if self.is_legacy_url { LIBPQ_COMPAT_HINT } else { "" };
-                let hint =
-                    "name the server's authority with sslrootcert=FILE, and its host as its certificate does";
-                LockError::Refused(format!("TLS fails: {error}; {hint}{more}")).into()
+            ErrorKind::InvalidData if self.tls.checks_certificate() => {
+                LockError::Refused(format!("TLS fails: {error}; {CERTIFICATE_HINT}")).into()
             }
             ErrorKind::InvalidData => {
                 SqlLoginError::MayDependOnTls(LockError::Refused(format!("TLS fails: {error}")))
@@ -144,5 +138,5 @@ impl PostgresConnector {
     }
 }
 
-const LIBPQ_COMPAT_HINT: &str =
-    ". With uselibpqcompat=true or --name, require and verify-ca check only what libpq checks";
+const CERTIFICATE_HINT: &str = "name the server's authority with sslrootcert=FILE, and its host as its certificate does. \
+    With that file, sslmode=verify-ca&uselibpqcompat=true checks no name. sslmode=no-verify takes any certificate";

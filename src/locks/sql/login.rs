@@ -1,5 +1,5 @@
-//! The TLS fallback for logins at PostgreSQL and MySQL. In the modes `prefer` and `allow`, a login that may have failed
-//! because of TLS is tried once more with TLS switched the other way.
+//! The TLS fallback for logins at PostgreSQL and MySQL. In the mode `prefer`, a login that may have failed because of TLS
+//! is tried once more without it.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::locks::LockError;
 pub(in crate::locks) enum SqlLoginError {
     #[error("the server offers no TLS; turn it on there, or don't demand it in the lock's URL")]
     TlsNotOffered,
-    /// The login may succeed with TLS if it has failed without, or the other way round.
+    /// The login may succeed without TLS.
     #[error(transparent)]
     MayDependOnTls(LockError),
     #[error(transparent)]
@@ -36,24 +36,23 @@ pub(in crate::locks) async fn log_in<T>(
     attempt: impl AsyncFn(bool) -> Result<T, SqlLoginError>,
 ) -> Result<T, LockError> {
     let late = |_| Err(LockError::Away(format!("no login within {limit:?}")).into());
-    let with_tls = mode >= DatabaseTlsMode::Prefer;
+    let with_tls = mode != DatabaseTlsMode::Disable;
     let first = match timeout(limit, attempt(with_tls)).await.unwrap_or_else(late) {
         Ok(done) => return Ok(done),
         Err(SqlLoginError::Other(error)) => return Err(error),
-        Err(error) if matches!(mode, DatabaseTlsMode::Allow | DatabaseTlsMode::Prefer) => error,
+        Err(error) if mode == DatabaseTlsMode::Prefer => error,
         Err(error) => return Err(error.into_lock_error()),
     };
-    let second = timeout(limit, attempt(!with_tls)).await.unwrap_or_else(late);
+    let second = timeout(limit, attempt(false)).await.unwrap_or_else(late);
     second.map_err(|second| match (first, second) {
         (SqlLoginError::TlsNotOffered, one) | (one, SqlLoginError::TlsNotOffered) => one.into_lock_error(),
-        (first, second) => combine_errors(with_tls, first.into_lock_error(), second.into_lock_error()),
+        (first, second) => combine_errors(first.into_lock_error(), second.into_lock_error()),
     })
 }
 
 /// Combines the errors of the two attempts.
-fn combine_errors(began_with_tls: bool, first: LockError, second: LockError) -> LockError {
-    let other_mode = if began_with_tls { "without" } else { "with" };
-    let text = format!("{first}. And {other_mode} TLS: {second}");
+fn combine_errors(first: LockError, second: LockError) -> LockError {
+    let text = format!("{first}. And without TLS: {second}");
     match (&first, &second) {
         _ if first == second => first,
         (LockError::Refused(_), LockError::Refused(_)) => LockError::Refused(text),

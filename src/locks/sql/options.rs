@@ -34,6 +34,21 @@ pub(crate) enum UnknownOptionError {
 #[error("the port of the lock's server must be a number from 1 to 65535")]
 pub(crate) struct InvalidPortError;
 
+/// A variable or a file would lead the database's own clients to another server or database than the URL does. Holders
+/// could then disagree about the lock.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{setting} leaves in doubt where the lock is; write {form} in the URL. To keep a lock that other holders have with \
+     this URL, name {kept}"
+)]
+pub(crate) struct AmbiguousLockError {
+    pub(in crate::locks) setting: String,
+    /// How the URL can settle the question.
+    pub(in crate::locks) form: &'static str,
+    /// What the URL alone means.
+    pub(in crate::locks) kept: String,
+}
+
 impl KnownOptions {
     /// Returns the options, or an error for the first unknown one.
     pub(in crate::locks) fn read(&self, all: &[(String, String)]) -> Result<UrlOptions, UnknownOptionError> {
@@ -59,14 +74,8 @@ impl KnownOptions {
     }
 }
 
-/// Whether this is a legacy URL, which every version of fencegate accepts. Its server and its certificate checks must
-/// never change.
-pub(in crate::locks) fn is_legacy_url(url: &LockUrl, schemes: &[&str], options: [&'static str; 2]) -> bool {
-    is_fixed(url) && schemes.contains(&&*url.scheme) && url.options(options).is_ok()
-}
-
-/// Whether the URL alone says where the lock is. Otherwise variables and files complete the URL, as they do for the
-/// database's own clients.
+/// Whether the URL has both a host and the lock's name. Such a URL alone says where the lock is. Any other is completed by
+/// variables and files, as for the database's own clients.
 pub(in crate::locks) fn is_fixed(url: &LockUrl) -> bool {
     let is_named = |name: &str| !name.is_empty() && socket_in(name).is_none();
     !url.has_separate_name && url.written_hosts.iter().any(|host| is_named(&host.name))
@@ -76,15 +85,6 @@ pub(in crate::locks) fn is_fixed(url: &LockUrl) -> bool {
 pub(in crate::locks) fn socket_in(host: &str) -> Option<String> {
     let path = String::from_utf8(crate::base::percent::decoded(host)?).ok()?;
     path.starts_with('/').then_some(path)
-}
-
-/// The warning for a variable or a file that the database's own clients obey, but `hold` ignores for this URL.
-pub(in crate::locks) fn ignored_setting_warning(source: &str, instead: &str, form: &str) -> String {
-    format!(
-        "this is probably not the lock that you mean: {source} is ignored, and the lock is {instead}. To leave no \
-        doubt, write {form} in the URL; hold also obeys it if the lock's name is given with --name. If that is \
-        another lock, change all its holders at once"
-    )
 }
 
 pub(in crate::locks) fn port(text: &str) -> Result<u16, InvalidPortError> {

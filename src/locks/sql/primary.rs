@@ -9,7 +9,6 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{SessionPurpose, SqlHost, SqlLockSession, SqlServerRole};
-use crate::clients::warnings::warn;
 use crate::locks::LockError;
 use crate::locks::hedging::REQUEST_TIMEOUT;
 
@@ -18,9 +17,6 @@ pub(in crate::locks) struct SqlHosts<M> {
     pub(in crate::locks) all: Vec<M>,
     /// The lock's ttl. A session ends if it is idle for so long.
     pub(in crate::locks) ttl: Duration,
-    /// If there are several primaries, use the first. If this is false, several primaries are an error. It is true for
-    /// a legacy URL (see `is_legacy_url`), for which all versions of fencegate must choose the same server.
-    pub(in crate::locks) uses_first_primary: bool,
 }
 
 /// A session on a server that could hold the lock, or the reason why there is none.
@@ -112,10 +108,7 @@ impl<M: SqlHost> SqlHosts<M> {
                 "{first} and {second} both take writes, and a lock on one excludes no holder on the other; make \
                 one of them a read-only replica, or name only one in the lock's URL"
             );
-            if !self.uses_first_primary {
-                return SqlPrimaryOutcome::Several(LockError::Away(text));
-            }
-            warn(&format!("{text}. The lock is on {first}"));
+            return SqlPrimaryOutcome::Several(LockError::Away(text));
         }
         SqlPrimaryOutcome::Primary(session)
     }

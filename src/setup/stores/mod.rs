@@ -35,7 +35,7 @@ use super::probe::{BypassProbe, BypassVerdict};
 use super::target::{TargetGate, VerifyTarget};
 use crate::base::url::UrlParts;
 use crate::clients::ClientError;
-use crate::endpoint::{Endpoint, UrlDialect, UrlError, UrlLogin, UrlProtocol};
+use crate::endpoint::{Endpoint, EndpointKind, UrlError, UrlLogin, UrlProtocol};
 use crate::hold::{HolderTokens, InternalPort};
 use crate::report::ProofStatus;
 
@@ -51,8 +51,8 @@ pub(super) fn driver_for(url: &Endpoint) -> &'static dyn StoreDriver {
 }
 
 /// Parses a store's URL. Of several hosts it keeps the first, because any cluster node or Sentinel names the others.
-pub(super) fn endpoint_of(parts: UrlParts<'_>) -> Result<Endpoint, UrlError> {
-    match Endpoint::of_store(parts, UrlDialect::Application) {
+pub(super) fn endpoint_of(parts: UrlParts<'_>, kind: EndpointKind) -> Result<Endpoint, UrlError> {
+    match Endpoint::of_store(parts, kind) {
         Err(UrlError::Sentinels) => redis::parse_sentinel_url(parts),
         nodes => Ok(nodes?.remove(0)),
     }

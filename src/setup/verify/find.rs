@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use super::{exact, own_resource};
 use crate::base::percent::encoded_path;
 use crate::clients::aws;
-use crate::endpoint::{Endpoint, UrlDialect, UrlError};
+use crate::endpoint::{Endpoint, UrlError};
 use crate::hold::{ReportQueryError, VerifyPlan};
 use crate::locks::random_id;
 use crate::report::GateReport;
@@ -115,7 +115,7 @@ fn read_stores(texts: &[String]) -> Result<Vec<StoreServers>, UrlError> {
     let read = |text: &String| {
         Ok(StoreServers {
             number: texts.iter().take_while(|other| *other != text).count(),
-            each: Endpoint::of_servers(text, UrlDialect::Application)?,
+            each: Endpoint::of_servers(text)?,
         })
     };
     texts.iter().map(read).collect()

@@ -109,7 +109,7 @@ fn assert_follows_the_primary(kind: Kind) {
     // A server that is still busy with its old connections would count as silent.
     cluster.all[0].sql("SELECT 1");
     named.assert_fails("both take writes");
-    original.assert_says(&format!("The lock is on {}", cluster.all[1].address()));
+    original.assert_fails("both take writes");
 }
 
 struct Replicated {

@@ -17,7 +17,7 @@ fn mariadb_takes_the_urls_of_applications_and_no_setting_ends_a_hold() {
     assert_logs_in(&database, &pki);
     original(&database).ttl("1h").assert_refused("wait_timeout");
     assert_knows_other_programs(&database);
-    assert_released_url_keeps_a_read_only_server(&database);
+    assert_takes_no_lock_on_a_read_only_server(&database);
     assert_withstands_settings(&database, "max_statement_time = 1, tx_read_only = ON");
 }
 
@@ -29,7 +29,7 @@ fn mysql_takes_the_urls_of_applications_and_no_setting_ends_a_hold() {
     };
     assert_urls_name_the_same_lock(&database);
     assert_knows_other_programs(&database);
-    assert_released_url_keeps_a_read_only_server(&database);
+    assert_takes_no_lock_on_a_read_only_server(&database);
     let holder = Hold::of(&format!("{}?lock=J%C3%96B", url(&database))).start();
     Hold::of(&format!("{}?lock=j%C3%B6b", url(&database))).assert_busy(Some(holder.number));
     database.sql("SET GLOBAL require_secure_transport = ON");
@@ -60,13 +60,15 @@ fn assert_urls_name_the_same_lock(database: &Database) {
     assert_eq!(holder.finish(), (0, String::new()));
 }
 
-/// 0.1.0 takes the lock wherever the account can write.
-fn assert_released_url_keeps_a_read_only_server(database: &Database) {
+/// The last release takes the lock of a URL with `?lock=` wherever the account can write. So no later host may stand in.
+fn assert_takes_no_lock_on_a_read_only_server(database: &Database) {
     database.sql(&format!(
         "CREATE USER boss IDENTIFIED BY '{PASSWORD}'; GRANT ALL ON *.* TO boss; SET GLOBAL read_only = ON"
     ));
     let url = format!("mysql://boss@{}/app", database.address());
-    Hold::of(&format!("{url}?lock=job")).assert_says("excludes no holder on the primary");
+    Hold::of(&format!("{url}?lock=job")).assert_fails("replica");
+    let with_later_host = url.replace("/app", ",127.0.0.1:1/app?lock=job");
+    Hold::of(&with_later_host).assert_refused("lets this account write");
     Hold::named(&url).assert_fails("replica");
     original(database).assert_fails("replica");
     database.sql("SET GLOBAL read_only = OFF");
@@ -75,10 +77,18 @@ fn assert_released_url_keeps_a_read_only_server(database: &Database) {
 /// The server's certificate is for `localhost` alone.
 fn assert_checks_certificates(database: &Database, pki: &Pki) {
     let (url, ca, stranger) = (url(database), pki.show("ca.pem"), Pki::new());
-    // This URL has always checked the certificate.
     Hold::of(&format!("{url}?ssl-mode=REQUIRED&lock=job")).assert_refused("TLS fails");
-    Hold::named(&format!("{url}?ssl-mode=REQUIRED")).number();
-    Hold::named(&format!("{url}?sslMode=VERIFY_CA&ssl_ca={ca}")).number();
+    Hold::named(&format!("{url}?ssl-mode=REQUIRED")).assert_refused("trustServerCertificate=true");
+    Hold::named(&format!("{url}?ssl-mode=REQUIRED&trustServerCertificate=true")).number();
+    let by_authority = format!("{url}?sslMode=VERIFY_CA&ssl_ca={ca}");
+    Hold::named(&by_authority).assert_refused("not valid for name");
+    Hold::named(&format!("{by_authority}&ssl_verify_identity=false")).number();
+    // The server would also take a login without TLS.
+    Hold::named(&format!(
+        "{url}?ssl-mode=PREFERRED&ssl-ca={}",
+        stranger.show("ca.pem")
+    ))
+    .assert_refused("TLS fails");
     Hold::named(&format!("{url}?ssl_ca={}", stranger.show("ca.pem"))).assert_refused("TLS fails");
     let strict = format!("{url}?ssl_ca={ca}&ssl_verify_identity=true");
     Hold::named(&strict).assert_refused("not valid for name");

@@ -49,7 +49,7 @@ fn spellings(database: &Database, pki: &Pki) -> Vec<Hold> {
             "jdbc:postgresql://{address}/app?user=me&currentSchema=shop&options=-c+work_mem=5MB&ApplicationName=a"
         ),
         format!(
-            "postgres://me@{address}/x?dbname=app&connect_timeout=20&sslmode=require&channel_binding=require"
+            "postgres://me@{address}/x?dbname=app&connect_timeout=20&sslmode=no-verify&channel_binding=require"
         ),
         format!("postgres://me@{address}/app?schema=shop&connection_limit=5&target_session_attrs=read-write"),
     ];
@@ -72,7 +72,6 @@ fn spellings(database: &Database, pki: &Pki) -> Vec<Hold> {
 
 fn assert_checks_certificates(database: &Database, pki: &Pki) {
     let (url, ca, stranger) = (url(database), pki.show("ca.pem"), Pki::new());
-    // This URL has always checked the certificate.
     Hold::of(&format!("{url}?sslmode=require&lock=job"))
         .env("SSL_CERT_FILE", stranger.show("ca.pem"))
         .assert_refused("TLS fails");
@@ -88,7 +87,11 @@ fn assert_checks_certificates(database: &Database, pki: &Pki) {
         "{}?hostaddr=127.0.0.1&sslrootcert={ca}",
         url.replace("127.0.0.1", "db.invalid")
     );
-    Hold::named(&format!("{misnamed}&sslmode=verify-ca")).number();
+    Hold::named(&format!("{misnamed}&sslmode=verify-ca&uselibpqcompat=true")).number();
+    Hold::named(&format!("{misnamed}&sslmode=verify-ca")).assert_refused("uselibpqcompat=true");
+    // The server would also take a login without TLS.
+    Hold::named(&misnamed).assert_refused("not valid for name");
+    Hold::named(&format!("{url}?sslmode=require")).assert_refused("sslmode=no-verify");
     Hold::named(&format!("{misnamed}&sslmode=verify-full")).assert_refused("not valid for name");
 }
 

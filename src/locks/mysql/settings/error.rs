@@ -3,9 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::endpoint::UrlError;
 use crate::endpoint::lock_url::LockUrlError;
 use crate::endpoint::options::OptionError;
-use crate::locks::sql::options::{InvalidPortError, UnknownOptionError};
+use crate::locks::sql::options::{AmbiguousLockError, InvalidPortError, UnknownOptionError};
 
 /// Why a URL of MySQL or MariaDB is invalid. No variant shows a password.
 #[derive(Debug, thiserror::Error)]
@@ -24,8 +25,12 @@ pub(crate) enum MysqlUrlError {
     IncompleteKeyPair,
     #[error("sslaccept must be strict or accept_invalid_certs")]
     SslAccept,
-    #[error("ssl-mode={shown} is unknown; use DISABLED, PREFERRED, REQUIRED or VERIFY_IDENTITY")]
-    UnknownMode { shown: String },
+    #[error("ssl-mode is unknown; use DISABLED, PREFERRED, REQUIRED or VERIFY_IDENTITY")]
+    UnknownMode,
+    #[error(transparent)]
+    Tls(UrlError),
+    #[error(transparent)]
+    Ambiguous(#[from] AmbiguousLockError),
     #[error("a file for TLS: {path}: {error}")]
     TlsFile { path: PathBuf, error: io::Error },
 }

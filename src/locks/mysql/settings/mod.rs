@@ -1,8 +1,8 @@
 //! Turns a lock's MySQL or MariaDB URL into connection settings. It accepts the URLs of drivers such as Connector/J,
 //! PyMySQL, mysql2 and Prisma. `~/.my.cnf` and the variables of the `mysql` program supply missing values.
 //!
-//! A *legacy* URL is one that every version of fencegate accepts. It must keep its server and its certificate checks,
-//! so that two versions never use different locks.
+//! A *fixed* URL has both a host and the lock's name. Those sources never change its port. If they would do so for the
+//! `mysql` program, the URL is refused, because two holders must never use different locks for one URL.
 
 mod error;
 
@@ -12,11 +12,12 @@ use std::time::Duration;
 pub(crate) use self::error::MysqlUrlError;
 use super::SERVICE;
 use crate::endpoint::lock_url::LockUrl;
-use crate::endpoint::options::{UrlOptions, flag};
-use crate::endpoint::tls::{DatabaseTls, DatabaseTlsMode};
+use crate::endpoint::options::{UrlOptions, first};
+use crate::endpoint::tls::DatabaseTls;
+use crate::endpoint::{CA_OPTIONS, UrlError};
 use crate::locks::password::{self, OsAccount};
 use crate::locks::sql::LOGIN_MAX;
-use crate::locks::sql::options::{self, KnownOptions, VariableLookup, ignored_setting_warning};
+use crate::locks::sql::options::{self, AmbiguousLockError, KnownOptions, VariableLookup};
 
 /// The settings for connecting to the lock's servers. The type has no `Debug`, because that would show the password.
 pub(super) struct MysqlUrlSettings {
@@ -26,7 +27,8 @@ pub(super) struct MysqlUrlSettings {
     pub(super) database: String,
     pub(super) tls: DatabaseTls,
     pub(super) login_max: Duration,
-    pub(super) is_legacy_url: bool,
+    /// The URL has both a host and the lock's name.
+    pub(super) is_fixed: bool,
     /// A warning that the lock may be on another server than the user thinks.
     pub(super) warning: Option<String>,
 }
@@ -44,7 +46,6 @@ struct MysqlSettingSources<'a> {
     variables: VariableLookup<'a>,
     /// The text of `~/.my.cnf`. Empty if the file is missing or can't be used.
     my_cnf: String,
-    is_legacy_url: bool,
 }
 
 impl MysqlUrlSettings {
@@ -61,14 +62,14 @@ impl MysqlUrlSettings {
             variables,
             my_cnf: password::read_private(&password::home_path(".my.cnf", variables), warnings)
                 .unwrap_or_default(),
-            is_legacy_url: options::is_legacy_url(url, &["mysql", "mariadb"], LEGACY_OPTIONS),
         };
         let option = |names| sources.options.get(names).map(str::to_owned);
         let database = option("database db").or(Some(url.database.clone()).filter(|name| !name.is_empty()));
         let user = option("user username")
             .or(url.user.clone())
             .or_else(|| sources.in_my_cnf("user"));
-        let password = url.password().or_else(|| option("password passwd"));
+        let password = option("password passwd").or_else(|| url.password());
+        sources.check_port()?;
         Ok(MysqlUrlSettings {
             database: database.ok_or(MysqlUrlError::NoDatabase)?,
             addresses: sources.addresses()?,
@@ -80,7 +81,7 @@ impl MysqlUrlSettings {
                 .or_else(|| sources.in_my_cnf("password")),
             tls: sources.tls()?,
             login_max: sources.login_max()?,
-            is_legacy_url: sources.is_legacy_url,
+            is_fixed: options::is_fixed(url),
             warning: sources.warning(),
         })
     }
@@ -144,30 +145,43 @@ impl MysqlSettingSources<'_> {
         MysqlAddress::Socket(named.unwrap_or_else(|| usual().to_owned()))
     }
 
+    fn lacks_port(&self) -> bool {
+        let is_named = self
+            .options
+            .get("port")
+            .or(self.options.get(SOCKET_OPTION))
+            .is_some();
+        !is_named && self.url.written_hosts.iter().any(|host| host.port.is_none())
+    }
+
+    /// Refuses the URL if a source that it doesn't obey names another port.
+    fn check_port(&self) -> Result<(), AmbiguousLockError> {
+        let refuse = |setting, port| {
+            let (form, kept) = ("only HOST:PORT for each host", format!("port {port}"));
+            Err(AmbiguousLockError { setting, form, kept })
+        };
+        if let Some(option) = self.options.get("port") {
+            let mut written = self.url.written_hosts.iter().filter_map(|host| host.port);
+            if let Some(port) = written.find(|port| option.trim().parse() != Ok(*port)) {
+                return refuse("the option port".into(), port);
+            }
+        }
+        let port = self.in_my_cnf_or_variable("port", "MYSQL_TCP_PORT");
+        match port.filter(|port| options::is_fixed(self.url) && self.lacks_port() && port != "3306") {
+            Some(port) if self.in_my_cnf("port").is_some() => {
+                refuse(format!("port={port} in ~/.my.cnf"), SERVICE.port)
+            }
+            Some(port) => refuse(format!("MYSQL_TCP_PORT={port}"), SERVICE.port),
+            None => Ok(()),
+        }
+    }
+
     fn warning(&self) -> Option<String> {
-        let lacks_port = self.url.written_hosts.iter().any(|host| host.port.is_none())
-            && self
-                .options
-                .get("port")
-                .or(self.options.get(SOCKET_OPTION))
-                .is_none();
         // The `mysql` program uses its socket for `localhost`, but drivers with URLs use TCP.
         let is_local = self.url.written_hosts.iter().any(|host| host.name == "localhost");
-        let port = self.in_my_cnf_or_variable("port", "MYSQL_TCP_PORT");
-        if lacks_port
-            && is_local
-            && port.is_none()
-            && self.in_my_cnf_or_variable("socket", "MYSQL_UNIX_PORT").is_some()
-        {
-            return Some(NOT_THE_SOCKET.into());
-        }
-        let port = port.filter(|port| options::is_fixed(self.url) && lacks_port && port != "3306")?;
-        let source = match self.in_my_cnf("port") {
-            Some(_) => format!("port={port} in ~/.my.cnf"),
-            None => format!("MYSQL_TCP_PORT={port}"),
-        };
-        let form = format!("HOST:{port} or HOST:3306 for each host");
-        Some(ignored_setting_warning(&source, "at port 3306", &form))
+        let names_only_socket = self.in_my_cnf_or_variable("port", "MYSQL_TCP_PORT").is_none()
+            && self.in_my_cnf_or_variable("socket", "MYSQL_UNIX_PORT").is_some();
+        (self.lacks_port() && is_local && names_only_socket).then(|| NOT_THE_SOCKET.into())
     }
 
     fn login_max(&self) -> Result<Duration, MysqlUrlError> {
@@ -177,111 +191,52 @@ impl MysqlSettingSources<'_> {
         Ok(self.options.limit("connecttimeout", unit)?.unwrap_or(LOGIN_MAX))
     }
 
-    /// A TLS option from the URL, or else from `~/.my.cnf`. A legacy URL ignores the file.
-    fn tls_option(&self, names: &str, key: &str) -> Option<String> {
-        let filed = || self.in_my_cnf(key).filter(|_| !self.is_legacy_url);
-        self.options.get(names).map(str::to_owned).or_else(filed)
-    }
-
     fn tls(&self) -> Result<DatabaseTls, MysqlUrlError> {
-        let file = |names, key| self.tls_option(names, key).map(password::named_file);
-        let authorities = file("sslca sslrootcert serversslcert", "ssl-ca");
-        let (authorities, pair) = match (file("sslcert", "ssl-cert"), file("sslkey", "ssl-key")) {
-            (Some(certificate), Some(key)) => (authorities, Some((certificate, key))),
-            (None, None) => (authorities, None),
-            // Prisma names the CA's file `sslcert`.
-            (certificate @ Some(_), None) if authorities.is_none() => (certificate, None),
-            _ => return Err(MysqlUrlError::IncompleteKeyPair),
-        };
-        let mode = match self.mode(authorities.is_some())? {
-            Some(mode) if mode >= DatabaseTlsMode::Require && self.is_legacy_url => {
-                DatabaseTlsMode::VerifyFull
-            }
-            Some(mode) => mode,
-            None if self.is_legacy_url => DatabaseTlsMode::Allow,
-            None if authorities.is_some() => DatabaseTlsMode::VerifyCa,
-            None => DatabaseTlsMode::Prefer,
-        };
-        let used = authorities.iter().filter(|_| mode >= DatabaseTlsMode::VerifyCa);
-        for path in used.chain(pair.iter().flat_map(|(certificate, key)| [certificate, key])) {
+        let tls =
+            DatabaseTls::of_options(&self.url.scheme, &self.tls_options()?).map_err(|error| match error {
+                UrlError::UnknownTlsMode => MysqlUrlError::UnknownMode,
+                error => MysqlUrlError::Tls(error),
+            })?;
+        let pair = tls.pair.iter().flat_map(|(certificate, key)| [certificate, key]);
+        for path in tls.ca_file.iter().chain(pair) {
             std::fs::File::open(path).map_err(|error| MysqlUrlError::TlsFile {
                 path: path.clone(),
                 error,
             })?;
         }
-        Ok(DatabaseTls::new(mode, authorities, pair))
+        Ok(tls)
     }
 
-    fn mode(&self, has_authorities: bool) -> Result<Option<DatabaseTlsMode>, MysqlUrlError> {
-        let is = |names, value| Ok::<_, MysqlUrlError>(self.options.flag(names)? == Some(value));
-        self.options
-            .require_one_of("sslaccept", "strict acceptinvalidcerts", MysqlUrlError::SslAccept)?;
-        let accept = self.options.get("sslaccept");
-        let said = self.options.get("sslmode").or(self.options.get("ssl tls"));
-        let said = said
-            .map(str::to_owned)
-            .or_else(|| self.tls_option("sslmode", "ssl-mode"));
-        let is_unchecked = is("trustservercertificate", true)? || accept == Some("accept_invalid_certs");
-        let mode = match said {
-            Some(word) => Some(mode_of(&word)?),
-            None if is("usessl", false)? || is("ssldisabled", true)? => {
-                return Ok(Some(DatabaseTlsMode::Disable));
+    /// The URL's options, with the defaults for TLS from `~/.my.cnf`.
+    fn tls_options(&self) -> Result<UrlOptions, MysqlUrlError> {
+        let mut options = self.options.clone();
+        options.require_one_of("sslaccept", "strict acceptinvalidcerts", MysqlUrlError::SslAccept)?;
+        for (names, key) in [
+            ("sslmode ssl tls", "ssl-mode"),
+            (CA_OPTIONS, "ssl-ca"),
+            ("sslcert", "ssl-cert"),
+            ("sslkey", "ssl-key"),
+        ] {
+            if options.get(names).is_none() {
+                options.set_default(first(names), self.in_my_cnf(key));
             }
-            // MariaDB's driver verifies the certificate and the name by default. MySQL's driver verifies nothing.
-            None if is("usessl", true)? && self.url.scheme == "jdbc:mariadb" => {
-                Some(DatabaseTlsMode::VerifyFull)
-            }
-            None if is("usessl", true)? || is("requiressl", true)? || is_unchecked => {
-                Some(DatabaseTlsMode::Require)
-            }
-            None => None,
-        };
-        Ok(match mode {
-            Some(DatabaseTlsMode::Disable) => mode,
-            Some(mode) if mode >= DatabaseTlsMode::Require && is_unchecked => Some(DatabaseTlsMode::Require),
-            _ if is(VERIFY_NAME_OPTION, true)? || accept == Some("strict") => {
-                Some(DatabaseTlsMode::VerifyFull)
-            }
-            Some(DatabaseTlsMode::VerifyFull) if is(VERIFY_NAME_OPTION, false)? && has_authorities => {
-                Some(DatabaseTlsMode::VerifyCa)
-            }
-            _ if is("sslverifycert verifyservercertificate", true)? => {
-                mode.max(Some(DatabaseTlsMode::VerifyCa))
-            }
-            Some(DatabaseTlsMode::Require) if has_authorities => Some(DatabaseTlsMode::VerifyCa),
-            _ => mode,
-        })
-    }
-}
-
-fn mode_of(word: &str) -> Result<DatabaseTlsMode, MysqlUrlError> {
-    // The driver mysql2 takes a JSON object here.
-    let as_flag = match &*word.replace([' ', '"'], "") {
-        "{rejectUnauthorized:false}" => return Ok(DatabaseTlsMode::Require),
-        "{rejectUnauthorized:true}" | "{}" => Some(true),
-        word => flag(word),
-    };
-    let mode = as_flag.map(|is_on| {
-        if is_on {
-            DatabaseTlsMode::VerifyFull
-        } else {
-            DatabaseTlsMode::Disable
         }
-    });
-    let mode = mode.or_else(|| DatabaseTlsMode::read(word));
-    // The JSON is not shown, because it may contain a private key.
-    let shown = if word.starts_with('{') { "{…}" } else { word };
-    mode.ok_or_else(|| MysqlUrlError::UnknownMode {
-        shown: shown.to_owned(),
-    })
+        match ["sslcert", "sslkey", CA_OPTIONS].map(|names| options.get(names).is_some()) {
+            [true, true, _] | [false, false, _] => {}
+            // Prisma names the CA's file `sslcert`.
+            [true, false, false] => {
+                let file = options.take("sslcert").pop();
+                options.set_default("sslca", file);
+            }
+            _ => return Err(MysqlUrlError::IncompleteKeyPair),
+        }
+        Ok(options)
+    }
 }
 
-/// The options that a legacy URL may have. Every version knows them.
-pub(super) const LEGACY_OPTIONS: [&str; 2] = ["ssl-mode", "ssl-ca"];
 /// The spellings of one option, separated by spaces. Such lists leave out `-` and `_`, and are in lower case.
 const SOCKET_OPTION: &str = "socket unixsocket socketpath localsocket";
 const DEFAULT_SOCKET_PATHS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
-const VERIFY_NAME_OPTION: &str = "sslverifyidentity sslcheckhostname sslverifyservercert";
 
 const KNOWN_OPTIONS: KnownOptions = KnownOptions {
     used: "host port socket unixsocket socketpath localsocket database db user username password passwd \

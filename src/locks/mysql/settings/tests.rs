@@ -17,23 +17,31 @@ fn read(text: &str, name: Option<&str>) -> Result<MysqlUrlSettings, MysqlUrlErro
 
 #[test]
 fn variables_complete_only_a_url_with_a_name_apart_or_without_a_host() {
-    for (text, name, (host, port), has_warning) in [
-        ("mysql://me@h/db?lock=x", None, ("h", 3306), true),
-        ("jdbc:mysql://h/db?lock=x&charset=utf8", None, ("h", 3306), true),
-        ("mysql://me@h:1/db?lock=x", None, ("h", 1), false),
-        ("mysql://me@h/db", Some("x"), ("h", 7), false),
-        ("mysql://me@/db?lock=x", None, ("g", 7), false),
+    for (text, name, (host, port)) in [
+        ("mysql://me@h:1/db?lock=x", None, ("h", 1)),
+        ("mysql://me@h/db", Some("x"), ("h", 7)),
+        ("mysql://me@/db?lock=x", None, ("g", 7)),
     ] {
-        let settings = read(text, name).unwrap();
-        assert_eq!(
-            settings.addresses,
-            [MysqlAddress::Tcp(host.into(), port)],
-            "{text}"
-        );
-        assert_eq!(
-            settings.warning.is_some_and(|it| it.contains("MYSQL_TCP_PORT=7")),
-            has_warning,
-            "{text}"
+        let addresses = read(text, name).unwrap().addresses;
+        assert_eq!(addresses, [MysqlAddress::Tcp(host.into(), port)], "{text}");
+    }
+}
+
+#[test]
+fn a_port_that_is_in_doubt_is_refused_with_the_one_that_keeps_the_lock() {
+    for (text, cause, kept) in [
+        ("mysql://me@h/db?lock=x", "MYSQL_TCP_PORT=7", "port 3306"),
+        (
+            "jdbc:mysql://h/db?lock=x&charset=utf8",
+            "MYSQL_TCP_PORT=7",
+            "port 3306",
+        ),
+        ("mysql://me@h:1/db?lock=x&port=2", "the option port", "port 1"),
+    ] {
+        let error = read(text, None).err().unwrap().to_string();
+        assert!(
+            error.starts_with(cause) && error.ends_with(kept),
+            "{text}: {error}"
         );
     }
 }
@@ -65,12 +73,27 @@ fn each_driver_has_its_words_for_tls() {
             "useSSL=true&verifyServerCertificate=true",
             DatabaseTlsMode::VerifyFull,
         ),
-        ("sslMode=REQUIRED", DatabaseTlsMode::Require),
+        ("sslMode=REQUIRED", DatabaseTlsMode::VerifyFull),
+        ("ssl-mode=no-verify", DatabaseTlsMode::VerifyFull),
+        ("trustServerCertificate=true", DatabaseTlsMode::Require),
+        (
+            "ssl-mode=PREFERRED&ssl_verify_cert=true",
+            DatabaseTlsMode::VerifyFull,
+        ),
+        (
+            "ssl-mode=VERIFY_IDENTITY&verifyServerCertificate=false",
+            DatabaseTlsMode::VerifyFull,
+        ),
+        ("tls=skip-verify&ssl-ca=/dev/null", DatabaseTlsMode::VerifyFull),
+        (
+            "ssl-mode=VERIFY_CA&ssl_verify_identity=false&ssl-ca=/dev/null",
+            DatabaseTlsMode::VerifyCa,
+        ),
         (
             "sslMode=verify-full&trustServerCertificate=false",
             DatabaseTlsMode::VerifyFull,
         ),
-        ("ssl_ca=/dev/null", DatabaseTlsMode::VerifyCa),
+        ("ssl_ca=/dev/null", DatabaseTlsMode::VerifyFull),
         (
             "ssl_ca=/dev/null&ssl_check_hostname=true",
             DatabaseTlsMode::VerifyFull,
@@ -80,11 +103,11 @@ fn each_driver_has_its_words_for_tls() {
         ("sslaccept=strict&sslcert=/dev/null", DatabaseTlsMode::VerifyFull),
         ("ssl={\"rejectUnauthorized\":true}", DatabaseTlsMode::VerifyFull),
     ] {
-        let settings = read(&format!("mysql://me@h/db?{options}"), Some("x")).unwrap();
-        assert_eq!(settings.tls.mode, mode, "{options}");
+        for (more, name) in [("&lock=x", None), ("", Some("x"))] {
+            let settings = read(&format!("mysql://me@h:1/db?{options}{more}"), name).unwrap();
+            assert_eq!(settings.tls.mode, mode, "{options}{more}");
+        }
     }
-    let original = read("mysql://me@h/db?lock=x&ssl-mode=REQUIRED", None).unwrap();
-    assert_eq!(original.tls.mode, DatabaseTlsMode::VerifyFull);
     for wrong in [
         "ssl-mode=maybe",
         "useSSL=maybe",

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use crate::endpoint::lock_url::{LockUrlError, UrlSubject};
+use crate::endpoint::UrlError;
+use crate::endpoint::lock_url::LockUrlError;
 use crate::endpoint::options::OptionError;
-use crate::locks::sql::options::{InvalidPortError, UnknownOptionError};
+use crate::locks::sql::options::{AmbiguousLockError, InvalidPortError, UnknownOptionError};
 use crate::net::as_libpq::TlsOptionError;
 
 /// Why a URL of PostgreSQL is invalid. No variant shows a password.
@@ -23,13 +24,11 @@ pub(crate) enum PostgresUrlError {
     #[error(transparent)]
     Unsupported(#[from] UnsupportedOptionError),
     #[error("the lock's URL lacks the user, as postgres://me@db/app?lock=nightly")]
-    NoUserOfLock,
-    #[error("the URL lacks the user, as postgres://me@db/app")]
-    NoUserOfStore,
-    #[error("{subject} hosts, addresses and ports must be lists of the same length")]
-    UnevenLists { subject: UrlSubject },
-    #[error("{subject} host must be a name, an IP address, or the folder of a socket")]
-    Host { subject: UrlSubject },
+    NoUser,
+    #[error("the lock's hosts, addresses and ports must be lists of the same length")]
+    UnevenLists,
+    #[error("the lock's host must be a name, an IP address, or the folder of a socket")]
+    Host,
     #[error("{path}, service {service}: a line is not NAME=VALUE")]
     ServiceLine { path: PathBuf, service: String },
     #[error("{path}, service {service}: it {unknown}")]
@@ -42,8 +41,14 @@ pub(crate) enum PostgresUrlError {
     NoService { service: String },
     #[error("sslnegotiation=direct needs sslmode=require or a stricter mode")]
     DirectWithoutTls,
-    #[error("{names}={word} is unknown; use disable, prefer, require or verify-full")]
-    UnknownMode { names: &'static str, word: String },
+    #[error(transparent)]
+    Tls(#[from] UrlError),
+    #[error(transparent)]
+    Ambiguous(#[from] AmbiguousLockError),
+    #[error(
+        "the lock's URL lacks the user, and the variable USER names another one than this process has; write USER@HOST"
+    )]
+    AmbiguousUser,
     #[error("sslcert is the client's certificate and needs sslkey; the server's authority is sslrootcert")]
     NoKey,
     #[error("channel_binding must be disable, prefer or require")]

@@ -1,9 +1,8 @@
 //! Turns a lock's PostgreSQL URL into connection settings. It accepts the URLs of libpq and of drivers such as pgjdbc,
 //! psycopg, pgx and Prisma. A service file and libpq's environment variables supply missing values.
 //!
-//! Two versions of `fencegate hold` must never use different locks for one URL, so two kinds of URL have special rules.
-//! A *fixed* URL has both a host and the lock's name, and variables can't change its address. A *legacy* URL is one
-//! that every version accepts, and all versions make the same TLS checks for it.
+//! A *fixed* URL has both a host and the lock's name. Variables never change its address. If they would do so for
+//! libpq, the URL is refused, because two holders must never use different locks for one URL.
 
 mod error;
 mod option_names;
@@ -15,17 +14,15 @@ use std::time::Duration;
 use tokio_postgres::config::ChannelBinding;
 
 pub(crate) use self::error::PostgresUrlError;
-use self::option_names::{
-    ALLOWED_VALUES, KNOWN_OPTIONS, VARIABLES_ALWAYS, VARIABLES_UNLESS_FIXED, VARIABLES_UNLESS_LEGACY,
-};
+use self::option_names::{ADDRESS_VARIABLES, ALLOWED_VALUES, KNOWN_OPTIONS, VARIABLES};
 use super::SERVICE;
 use crate::base::url::UrlHost;
-use crate::endpoint::lock_url::{LockUrl, UrlSubject};
+use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::options::{UrlOptions, normalize};
 use crate::endpoint::tls::DatabaseTls;
 use crate::locks::password::{self, OsAccount};
 use crate::locks::sql::LOGIN_MAX;
-use crate::locks::sql::options::{self, VariableLookup, ignored_setting_warning};
+use crate::locks::sql::options::{self, AmbiguousLockError, VariableLookup};
 
 /// The settings for connecting to the lock's servers. The type has no `Debug`, because that would show the passwords.
 pub(super) struct PostgresUrlSettings {
@@ -42,7 +39,6 @@ pub(super) struct PostgresUrlSettings {
     pub(super) is_direct: bool,
     pub(super) binding: ChannelBinding,
     pub(super) login_max: Duration,
-    pub(super) is_legacy_url: bool,
 }
 
 /// The address of one server, and the password for it.
@@ -61,7 +57,6 @@ struct PostgresSettingSources<'a> {
     options: UrlOptions,
     variables: VariableLookup<'a>,
     is_fixed: bool,
-    is_legacy_url: bool,
 }
 
 impl PostgresUrlSettings {
@@ -76,7 +71,7 @@ impl PostgresUrlSettings {
         let user = sources.user()?;
         let database = options.get("dbname").unwrap_or(&user).to_owned();
         let mut servers = sources.servers()?;
-        sources.warn_of_ignored_variables(&database, warnings);
+        sources.check_address_variables(&database)?;
         sources.find_passwords(&mut servers, [&database, &user], warnings);
         let (for_server, search_path) = without_search_path(options.get("options").unwrap_or_default());
         let search_path = options.get("currentschema searchpath").or(search_path.as_deref());
@@ -93,7 +88,6 @@ impl PostgresUrlSettings {
             is_direct: options.get("sslnegotiation") == Some("direct"),
             binding: sources.binding()?,
             login_max: limit.unwrap_or(LOGIN_MAX),
-            is_legacy_url: sources.is_legacy_url,
             servers,
             user,
             database,
@@ -108,7 +102,6 @@ impl<'a> PostgresSettingSources<'a> {
         variables: VariableLookup<'a>,
     ) -> Result<PostgresSettingSources<'a>, PostgresUrlError> {
         let is_fixed = options::is_fixed(url);
-        let is_legacy_url = options::is_legacy_url(url, &["postgres", "postgresql"], LEGACY_OPTIONS);
         let mut options = KNOWN_OPTIONS
             .read(&url.options)
             .map_err(PostgresUrlError::UnknownOption)?;
@@ -124,6 +117,7 @@ impl<'a> PostgresSettingSources<'a> {
         options.set_default("host", Some(hosts));
         options.set_default("port", Some(ports));
         options.set_default("user", url.user.clone());
+        options.set_default("password", url.password());
         options.set_default("dbname", options.get("database").map(str::to_owned));
         options.set_default("dbname", Some(url.database.clone()));
         options.set_default("service", variables("PGSERVICE").filter(|_| !is_fixed));
@@ -132,12 +126,10 @@ impl<'a> PostgresSettingSources<'a> {
                 options.set_default(&filed.name, Some(filed.value));
             }
         }
-        let obeyed = [
-            (true, &VARIABLES_ALWAYS[..]),
-            (!is_legacy_url, &VARIABLES_UNLESS_LEGACY),
-            (!is_fixed, &VARIABLES_UNLESS_FIXED),
-        ];
-        for (option, name) in obeyed.iter().filter(|(is, _)| *is).flat_map(|(_, all)| *all) {
+        for (option, name) in VARIABLES
+            .iter()
+            .chain(ADDRESS_VARIABLES.iter().filter(|_| !is_fixed))
+        {
             options.set_default(option, variables(name));
         }
         Ok(PostgresSettingSources {
@@ -145,7 +137,6 @@ impl<'a> PostgresSettingSources<'a> {
             options,
             variables,
             is_fixed,
-            is_legacy_url,
         })
     }
 
@@ -156,18 +147,15 @@ impl<'a> PostgresSettingSources<'a> {
     }
 
     fn user(&self) -> Result<String, PostgresUrlError> {
-        let said = (self.variables)("USER");
-        let own = || Some(OsAccount::own()?.name);
-        let user = match self.options.get("user") {
-            Some(user) => Some(user.to_owned()),
-            // The user's name is also the default database, so it can decide where the lock is.
-            None if self.is_fixed => said.or_else(own),
-            None => own().or(said),
-        };
-        user.ok_or(match self.url.subject() {
-            UrlSubject::Lock => PostgresUrlError::NoUserOfLock,
-            UrlSubject::Store => PostgresUrlError::NoUserOfStore,
-        })
+        if let Some(user) = self.options.get("user") {
+            return Ok(user.to_owned());
+        }
+        // The user's name is also the default database, so it can decide where the lock is. Drivers disagree on
+        // which of these two they take.
+        match ((self.variables)("USER"), OsAccount::own()) {
+            (Some(said), Some(own)) if said != own.name => Err(PostgresUrlError::AmbiguousUser),
+            (said, own) => said.or(own.map(|own| own.name)).ok_or(PostgresUrlError::NoUser),
+        }
     }
 
     fn servers(&self) -> Result<Vec<PostgresAddress>, PostgresUrlError> {
@@ -176,7 +164,6 @@ impl<'a> PostgresSettingSources<'a> {
                 .get(name)
                 .map_or(Vec::new(), |all| all.split(',').collect())
         };
-        let subject = self.url.subject();
         let addresses = list("hostaddr");
         let ports = list("port");
         // SQLAlchemy repeats the option for each host.
@@ -185,53 +172,54 @@ impl<'a> PostgresSettingSources<'a> {
         let count = hosts.len().max(addresses.len()).max(1);
         let fits = |length: usize| length == 0 || length == count;
         if !fits(hosts.len()) || !fits(addresses.len()) || !(fits(ports.len()) || ports.len() == 1) {
-            return Err(PostgresUrlError::UnevenLists { subject });
+            return Err(PostgresUrlError::UnevenLists);
         }
         let nth = |all: &[&str], at: usize| all.get(at).copied().unwrap_or_default().to_owned();
         let port = |at| nth(&ports, if ports.len() == 1 { 0 } else { at });
-        let server = |at| PostgresAddress::new(&nth(&hosts, at), &nth(&addresses, at), &port(at), subject);
+        let server = |at| PostgresAddress::new(&nth(&hosts, at), &nth(&addresses, at), &port(at));
         (0..count).map(server).collect()
     }
 
-    fn warn_of_ignored_variables(&self, database: &str, warnings: &mut Vec<String>) {
+    /// Refuses the URL if a variable that it doesn't obey names another server or database.
+    fn check_address_variables(&self, database: &str) -> Result<(), AmbiguousLockError> {
         let set = |name| (self.variables)(name);
+        let refuse = |setting, form, kept| Err(AmbiguousLockError { setting, form, kept });
         let lacks_port = self
             .options
             .get("port")
             .is_none_or(|all| all.split(',').any(str::is_empty));
         if let Some(port) = set("PGPORT").filter(|port| lacks_port && port != "5432") {
-            let form = format!("HOST:{port} or HOST:5432 for each host");
-            warnings.push(ignored_setting_warning(
-                &format!("PGPORT={port}"),
-                "at port 5432",
-                &form,
-            ));
+            return refuse(
+                format!("PGPORT={port}"),
+                "HOST:PORT for each host",
+                "port 5432".into(),
+            );
         }
         if !self.is_fixed {
-            return;
+            return Ok(());
         }
         let lacks = |option| self.options.get(option).is_none();
         if let Some(other) = set("PGDATABASE").filter(|other| lacks("dbname") && other != database) {
-            let source = format!("PGDATABASE={other}");
-            let instead = format!("in the database {database}");
-            warnings.push(ignored_setting_warning(&source, &instead, "HOST/DATABASE"));
+            return refuse(
+                format!("PGDATABASE={other}"),
+                "HOST/DATABASE",
+                format!("the database {database}"),
+            );
         }
         if set("PGHOSTADDR")
             .is_some_and(|address| lacks("hostaddr") && self.options.get("host") != Some(&address))
         {
-            warnings.push(ignored_setting_warning(
-                "PGHOSTADDR",
-                "on the URL's host",
+            return refuse(
+                "PGHOSTADDR".into(),
                 "hostaddr=ADDRESS",
-            ));
+                "the address of the URL's host".into(),
+            );
         }
         if set("PGSERVICE").is_some() && lacks("service") && (lacks_port || lacks("dbname")) {
-            warnings.push(ignored_setting_warning(
-                "PGSERVICE",
-                "where the URL says",
-                "HOST:PORT/DATABASE",
-            ));
+            let kept = format!("the database {database}, and port 5432 for a host without one");
+            return refuse("PGSERVICE".into(), "HOST:PORT/DATABASE", kept);
         }
+        Ok(())
     }
 
     /// Gives each server its password: the one from the URL or the options, or else the one from `.pgpass`.
@@ -241,10 +229,7 @@ impl<'a> PostgresSettingSources<'a> {
         [database, user]: [&str; 2],
         warnings: &mut Vec<String>,
     ) {
-        let known = self
-            .url
-            .password()
-            .or_else(|| self.options.get("password").map(str::to_owned));
+        let known = self.options.get("password").map(str::to_owned);
         let path = self.options.get("passfile").map(password::named_file);
         let path = path.unwrap_or_else(|| password::home_path(".pgpass", self.variables));
         let file = known
@@ -266,13 +251,8 @@ impl<'a> PostgresSettingSources<'a> {
 
 impl PostgresAddress {
     /// Builds the address from libpq's `host`, `hostaddr` and `port`. Each of them may be empty.
-    fn new(
-        host: &str,
-        address: &str,
-        port: &str,
-        subject: UrlSubject,
-    ) -> Result<PostgresAddress, PostgresUrlError> {
-        let wrong = || PostgresUrlError::Host { subject };
+    fn new(host: &str, address: &str, port: &str) -> Result<PostgresAddress, PostgresUrlError> {
+        let wrong = || PostgresUrlError::Host;
         let usual = Some(port).filter(|port| !port.is_empty());
         let usual = usual.map_or(Ok(SERVICE.port), options::port)?;
         let host = match (host, address) {
@@ -399,8 +379,6 @@ fn first_schema(search_path: &str) -> Option<String> {
     Some(quoted.map_or_else(|| first.to_ascii_lowercase(), str::to_owned))
 }
 
-/// The options that a legacy URL may have. Every version knows them.
-pub(super) const LEGACY_OPTIONS: [&str; 2] = ["sslmode", "sslrootcert"];
 const SOCKET_FOLDERS: [&str; 3] = ["/var/run/postgresql", "/run/postgresql", "/tmp"];
 
 #[cfg(test)]

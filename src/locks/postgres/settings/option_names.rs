@@ -1,14 +1,11 @@
 //! Tables of the options that a lock's PostgreSQL URL may have, and of libpq's variables that supply their defaults.
 //! The names are normalized: lower case, without `-` and `_`.
-//!
-//! Some variables don't apply to a *legacy* URL, which every version of fencegate accepts. Others don't apply to a
-//! *fixed* URL, which has both a host and the lock's name.
 
 use super::error::UnsupportedOptionError;
 use crate::locks::sql::options::KnownOptions;
 
 /// Options, each with the variable that supplies its default for every URL.
-pub(super) const VARIABLES_ALWAYS: [(&str, &str); 7] = [
+pub(super) const VARIABLES: [(&str, &str); 18] = [
     ("user", "PGUSER"),
     ("password", "PGPASSWORD"),
     ("passfile", "PGPASSFILE"),
@@ -16,9 +13,6 @@ pub(super) const VARIABLES_ALWAYS: [(&str, &str); 7] = [
     ("sslrootcert", "PGSSLROOTCERT"),
     ("sslcert", "PGSSLCERT"),
     ("sslkey", "PGSSLKEY"),
-];
-/// Like [`VARIABLES_ALWAYS`], but these variables are ignored for a legacy URL.
-pub(super) const VARIABLES_UNLESS_LEGACY: [(&str, &str); 11] = [
     ("options", "PGOPTIONS"),
     ("applicationname", "PGAPPNAME"),
     ("connecttimeout", "PGCONNECT_TIMEOUT"),
@@ -31,8 +25,8 @@ pub(super) const VARIABLES_UNLESS_LEGACY: [(&str, &str); 11] = [
     ("requireauth", "PGREQUIREAUTH"),
     ("requirepeer", "PGREQUIREPEER"),
 ];
-/// Like [`VARIABLES_ALWAYS`], but these variables are ignored for a fixed URL.
-pub(super) const VARIABLES_UNLESS_FIXED: [(&str, &str); 4] = [
+/// Like [`VARIABLES`], but only for a URL that lacks a host or the lock's name.
+pub(super) const ADDRESS_VARIABLES: [(&str, &str); 4] = [
     ("host", "PGHOST"),
     ("hostaddr", "PGHOSTADDR"),
     ("port", "PGPORT"),

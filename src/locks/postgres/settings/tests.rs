@@ -29,36 +29,30 @@ fn place(settings: &PostgresUrlSettings) -> String {
 }
 
 #[test]
-fn a_url_with_a_host_keeps_its_server_and_database_whatever_the_variables_say() {
-    for (text, variables, wanted) in [
-        ("postgres://me@h/db?lock=x", "PGPORT=7", "h:5432 db"),
+fn a_url_with_a_host_keeps_its_server_and_database_or_is_refused_with_them() {
+    for (text, variables, kept) in [
+        ("postgres://me@h/db?lock=x", "PGPORT=7", "port 5432"),
+        ("postgres://me@a:1,[::1]/db?lock=x", "PGPORT=7", "port 5432"),
+        ("postgres://me@h:1/?lock=x", "PGDATABASE=db", "the database me"),
         (
-            "postgres://me@h/db?lock=x&connect_timeout=3",
-            "PGPORT=7",
-            "h:5432 db",
+            "postgres://me@h:1/db?lock=x",
+            "PGHOSTADDR=127.0.0.2",
+            "the URL's host",
         ),
-        (
-            "postgres://me@a:1,[::1]/db?lock=x",
-            "PGPORT=7",
-            "a:1,[::1]:5432 db",
-        ),
-        ("postgres://me@h:1/?lock=x", "PGDATABASE=db", "h:1 me"),
-        ("postgres://h:1/?lock=x", "PGDATABASE=db USER=you", "h:1 you"),
-        ("postgres://me@h:1/db?lock=x", "PGHOSTADDR=127.0.0.2", "h:1 db"),
-        ("postgres://me@h/db?lock=x", "PGSERVICE=s", "h:5432 db"),
+        ("postgres://me@h/db?lock=x", "PGSERVICE=s", "the database db"),
+        ("postgres://h:1/?lock=x", "USER=not-this-account", "USER@HOST"),
     ] {
-        let (settings, warnings) = read(text, None, variables).unwrap();
-        assert_eq!(place(&settings), wanted, "{text}");
+        let error = read(text, None, variables).err().unwrap().to_string();
         let variable = variables.split('=').next().unwrap();
         assert!(
-            warnings.contains(variable) && warnings.contains("--name"),
-            "{text}: {warnings}"
+            error.contains(variable) && error.contains(kept),
+            "{text}: {error}"
         );
     }
     for (text, variables) in [
         (
             "postgres://me@h:5432/db?lock=x",
-            "PGPORT=7 PGHOST=g PGDATABASE=d PGSERVICE=s PGREQUIREAUTH=gss",
+            "PGPORT=7 PGHOST=g PGDATABASE=d PGSERVICE=s",
         ),
         ("postgres://me@h/db?lock=x", "PGPORT=5432"),
     ] {
@@ -78,7 +72,7 @@ fn other_urls_are_completed_as_libpq_does_it() {
         ),
         ("postgis://me@h/db", "PGPORT=7", "h:7 db"),
         ("postgres://me@h:1/db", "PGPORT=7 PGHOSTADDR=::1", "[::1]:1 db"),
-        ("postgres://me@a,b/db", "PGPORT=7", "a:5432,b:5432 db"),
+        ("postgres://me@a,b/db", "", "a:5432,b:5432 db"),
         (
             "postgres://",
             "PGHOST=a,/run PGPORT=7 PGUSER=me",
@@ -98,42 +92,36 @@ fn other_urls_are_completed_as_libpq_does_it() {
 }
 
 #[test]
-fn a_url_that_every_version_accepts_checks_the_whole_certificate() {
-    for (options, original, as_libpq) in [
-        ("", DatabaseTlsMode::Prefer, DatabaseTlsMode::Prefer),
+fn only_an_option_that_says_so_turns_a_check_off_whatever_the_form_of_the_url() {
+    use DatabaseTlsMode::{Prefer, Require, VerifyCa, VerifyFull};
+    for (options, mode, checks) in [
+        ("", Prefer, false),
+        ("sslrootcert=ca", Prefer, true),
+        ("sslmode=require", VerifyFull, true),
+        ("sslmode=trust", VerifyFull, true),
+        ("sslmode=require&uselibpqcompat=true", VerifyFull, true),
+        ("sslmode=verify-ca&sslrootcert=ca", VerifyFull, true),
+        ("sslrootcert=system", VerifyFull, true),
+        ("sslaccept=strict", VerifyFull, true),
+        ("sslmode=no-verify&sslmode=verify-full", VerifyFull, true),
         (
-            "sslmode=require",
-            DatabaseTlsMode::VerifyFull,
-            DatabaseTlsMode::Require,
+            "sslmode=verify-ca&sslrootcert=ca&uselibpqcompat=true",
+            VerifyCa,
+            true,
         ),
-        (
-            "sslmode=require&sslrootcert=ca",
-            DatabaseTlsMode::VerifyFull,
-            DatabaseTlsMode::VerifyCa,
-        ),
-        (
-            "sslmode=verify-ca",
-            DatabaseTlsMode::VerifyFull,
-            DatabaseTlsMode::VerifyFull,
-        ),
-        (
-            "sslrootcert=system",
-            DatabaseTlsMode::Prefer,
-            DatabaseTlsMode::VerifyFull,
-        ),
+        ("sslmode=no-verify&sslrootcert=ca", Require, false),
     ] {
-        let mode = |more, name| {
-            read(&format!("postgres://me@h/db?{options}{more}"), name, "")
+        for (more, name) in [("&lock=x", None), ("&lock=x&keepalives=1", None), ("", Some("x"))] {
+            let tls = read(&format!("postgres://me@h/db?{options}{more}"), name, "")
                 .unwrap()
                 .0
-                .tls
-                .mode
-        };
-        assert_eq!(
-            (mode("&lock=x", None), mode("", Some("x"))),
-            (original, as_libpq),
-            "{options}"
-        );
+                .tls;
+            assert_eq!(
+                (tls.mode, tls.checks_certificate()),
+                (mode, checks),
+                "{options}{more}"
+            );
+        }
     }
     let java = read(
         "jdbc:postgresql://h/db?user=me&ssl=true",
@@ -153,6 +141,7 @@ fn what_cannot_be_obeyed_is_refused() {
         ("port=x", "a number"),
         ("host=a,b&port=1,2,3", "same length"),
         ("service=none", "PGSERVICEFILE"),
+        ("sslmode=typo", "verify-full"),
         ("colour=red", "\"colour\""),
         ("password=a&rest", "after its password"),
     ] {

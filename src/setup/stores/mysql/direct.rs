@@ -55,7 +55,6 @@ fn tls(server: &Endpoint) -> Result<SslOpts, UrlError> {
     }
     Ok(
         mysql::tls(authorities, pair.or_else(client_cert_from_my_cnf), None)
-            .with_disable_built_in_roots(false)
             .with_danger_skip_domain_validation(mode == DatabaseTlsMode::VerifyCa)
             .with_danger_accept_invalid_certs(mode == DatabaseTlsMode::Require),
     )

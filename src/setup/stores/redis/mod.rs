@@ -21,7 +21,7 @@ use crate::base::url::UrlParts;
 use crate::clients::redis::RedisClientConnection;
 use crate::clients::redis::replies::info_fields;
 use crate::clients::{ClientError, StoreErrorKind, connect};
-use crate::endpoint::{Endpoint, UrlDialect, UrlError};
+use crate::endpoint::{Endpoint, EndpointKind, UrlError};
 use crate::hold::InternalPort;
 use crate::locks::sentinel_service;
 use crate::report::{GateReport, ProofStatus};
@@ -135,7 +135,7 @@ pub(super) fn parse_sentinel_url(parts: UrlParts<'_>) -> Result<Endpoint, UrlErr
         hosts: &hosts[0],
         rest: "",
     };
-    let mut url = Endpoint::of_store(first, UrlDialect::Application)?.remove(0);
+    let mut url = Endpoint::of_store(first, EndpointKind::Store)?.remove(0);
     url.master_name = Some(master);
     Ok(url)
 }
