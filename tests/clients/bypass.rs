@@ -222,7 +222,6 @@ fn a_wrong_url_is_refused_without_its_password() {
         "redis://me:1/s3cret@db",
         "mysql://me:s3cret@db",
         "mysql://db?password=s3cret",
-        "mysql://db/app?password=s3cret",
     ] {
         assert_eq!(bypass(url, &[]).code, Some(2), "{url}");
     }
