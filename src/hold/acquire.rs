@@ -15,8 +15,7 @@ use super::say::say;
 use super::signals::SignalStream;
 use super::{BUSY, HoldError, HoldOptions, LockSpec, RETRY_INTERVAL, WAIT_NOTICE_DELAY, holder_text};
 use crate::locks::{
-    AcquireProgress, BoxFuture, Grant, Lock, LockContender, LockError, LockHolder, LockStatus, LockToken,
-    WaitReason,
+    AcquireProgress, BoxFuture, Grant, LockClient, LockError, LockHolder, LockStatus, LockToken, WaitReason,
 };
 
 /// Why `hold` has not acquired a lock.
@@ -45,7 +44,7 @@ pub(super) async fn acquire(
     let acquiring = async {
         let mut holder_known_at = None;
         loop {
-            let taken = lock.acquire_with_progress(wait, &progress).await;
+            let taken = lock.acquire(wait, &progress).await;
             if progress.wait_reason() == WaitReason::Holder {
                 holder_known_at = Some(Instant::now());
             }
@@ -123,7 +122,7 @@ async fn report_wait<T>(
 }
 
 /// Reads the lock's current holder. Errors are ignored, because the holder is only for a message.
-async fn read_holder(lock: &mut dyn LockContender, limit: Duration) -> Option<LockHolder> {
+async fn read_holder(lock: &mut dyn LockClient, limit: Duration) -> Option<LockHolder> {
     timeout(limit, LockStatus::read(lock)).await.ok()?.ok()?.holder
 }
 
@@ -197,7 +196,7 @@ impl AcquireError {
 }
 
 /// The token of another holder. This releases first, because a request that seemed to fail may have acquired the lock.
-async fn other_holder(lock: &mut dyn Lock) -> Result<Option<LockToken>, LockError> {
+async fn other_holder(lock: &mut dyn LockClient) -> Result<Option<LockToken>, LockError> {
     lock.release().await?;
     lock.holder().await
 }
@@ -223,7 +222,7 @@ pub(super) async fn release_all(locks: &mut [PreparedLock], is_lost: impl Fn(usi
 }
 
 /// Releases the lock. It tries again for a while, because the service may be electing a leader.
-async fn release(lock: &mut dyn Lock, retry_for: Duration) -> Result<(), LockError> {
+async fn release(lock: &mut dyn LockClient, retry_for: Duration) -> Result<(), LockError> {
     let began = Instant::now();
     loop {
         match lock.release().await {
@@ -242,7 +241,7 @@ async fn within<T>(limit: Duration, call: BoxFuture<'_, T>) -> Result<T, LockErr
 
 /// Waits until the other parties of a barrier have ended too.
 pub(super) async fn wait_for_others(
-    lock: &mut dyn Lock,
+    lock: &mut dyn LockClient,
     signals: &mut SignalStream,
 ) -> Result<(), HoldError> {
     let all_released = async {

@@ -128,13 +128,13 @@ async fn try_acquire_all(
         };
         held.push(HeldLock {
             name: prepared.name.clone(),
-            token: grant.number,
+            token: grant.token,
         });
         let mut lease = plan.lease;
         if prepared.is_command() {
             lease.for_command(plan.options.command_ttl_max);
         }
-        lease.record_renewal(grant.asked_at, boot_now());
+        lease.record_renewal(grant.sent_at, boot_now());
         let lease = SharedLease::new(lease.into());
         renewals.add(prepared, &lease);
         leases.push(lease);

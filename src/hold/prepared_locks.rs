@@ -8,13 +8,13 @@ use super::presented::encoded;
 use super::{HoldError, HoldOptions, LockSpec};
 use crate::decide::rules::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX};
 use crate::locks::{
-    self, ElectionFollower, IdentityError, IdentityPattern, LockContender, LockRank, LockRequest,
-    OpenLockError, OpenedLock,
+    self, ElectionFollower, IdentityError, IdentityPattern, LockClient, LockRank, LockRequest, OpenLockError,
+    OpenedLock,
 };
 
 /// One lock with its client, ready to be acquired.
 pub(super) struct PreparedLock {
-    pub(super) lock: Box<dyn LockContender>,
+    pub(super) lock: Box<dyn LockClient>,
     /// The lock's name, as it is sent to the gate.
     pub(super) name: Option<String>,
     /// For messages: `the lock`, and its name if there are several.

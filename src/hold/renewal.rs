@@ -19,7 +19,7 @@ use super::say::say;
 use super::signals::SignalStream;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::locks::{Lease, LeaseAction, LockContender, LockError};
+use crate::locks::{Lease, LeaseAction, LockClient, LockError};
 
 /// Renews the acquired locks. Renewals happen only while one of its methods is awaited.
 #[derive(Default)]
@@ -111,21 +111,23 @@ impl<'a> LockRenewals<'a> {
 }
 
 /// Renews one lock until that is no longer possible, and returns the reason.
-async fn renew(lock: &mut dyn LockContender, shared: &Cell<Lease>) -> LockError {
+async fn renew(lock: &mut dyn LockClient, shared: &Cell<Lease>) -> LockError {
     let mut lease = shared.get();
     let late = LockError::Away(lease.timeout_message().into());
     let mut error = None;
     loop {
-        if lock.is_cut() {
+        if lock.is_disconnected() {
             return LockError::Lost("the connection that holds it has ended".into());
         }
-        match lease.next(boot_now()) {
+        match lease.next_action(boot_now()) {
             // Wake up often, because the runtime's clock stops while the machine is suspended. After one long
             // sleep, the lease could already be over.
-            LeaseAction::Wait(wait) => drop(timeout(wait.min(POLL_INTERVAL), lock.until_cut()).await),
-            LeaseAction::Renew => match timeout(lease.renewal_timeout(boot_now()), lock.keep()).await {
-                Ok(Ok(asked_at)) => {
-                    lease.record_renewal(asked_at, boot_now());
+            LeaseAction::Wait(wait) => {
+                drop(timeout(wait.min(POLL_INTERVAL), lock.until_disconnected()).await)
+            }
+            LeaseAction::Renew => match timeout(lease.renewal_timeout(boot_now()), lock.renew()).await {
+                Ok(Ok(sent_at)) => {
+                    lease.record_renewal(sent_at, boot_now());
                     shared.set(lease);
                     error = None;
                 }

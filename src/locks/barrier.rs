@@ -6,6 +6,8 @@
 //! of an earlier round has a lower token. The round is over when no member's entry is left. Surplus parties wait
 //! for the next round.
 
+use async_trait::async_trait;
+
 use super::wait_reason::AcquireProgress;
 use super::{Grant, LockClient, LockError, LockToken};
 use crate::base::Moment;
@@ -76,10 +78,11 @@ impl<C: BarrierClient> BarrierLock<C> {
     }
 }
 
+#[async_trait(?Send)]
 impl<C: BarrierClient> LockClient for BarrierLock<C> {
     async fn acquire(&mut self, _wait: bool, _: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         loop {
-            let (entry, asked_at) = self.client.ensure_entry().await?;
+            let (entry, sent_at) = self.client.ensure_entry().await?;
             let snapshot = self.client.read_snapshot().await?;
             if !snapshot.entries.contains(&entry) {
                 self.client.forget_entry();
@@ -88,7 +91,7 @@ impl<C: BarrierClient> LockClient for BarrierLock<C> {
             match &snapshot.round {
                 Some(round) if round.members.contains(&entry) => {
                     self.round = Some(round.token);
-                    return Ok(Some(Grant::of(round.token, asked_at)));
+                    return Ok(Some(Grant::of(round.token, sent_at)));
                 }
                 Some(round) if round.is_over(&snapshot) => self.client.close_round(&snapshot).await?,
                 None if snapshot.entries.len() >= self.parties => {

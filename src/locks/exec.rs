@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
@@ -88,20 +89,20 @@ impl ExecLock {
     }
 }
 
+#[async_trait(?Send)]
 impl LockClient for ExecLock {
     /// The command prints a token only if this machine leads, so it never reports another holder's token.
-    const IS_HOLDER_PROOF: bool = false;
+    fn is_holder_proof(&self) -> bool {
+        false
+    }
 
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         loop {
-            let asked_at = boot_now();
+            let sent_at = boot_now();
             self.token = self.run_command(None).await?;
             match self.token {
                 Some(token) => {
-                    return Ok(Some(Grant {
-                        number: token,
-                        asked_at,
-                    }));
+                    return Ok(Some(Grant { token, sent_at }));
                 }
                 None if wait => progress.record(WaitReason::Holder),
                 None => return Ok(None),
@@ -111,10 +112,10 @@ impl LockClient for ExecLock {
     }
 
     async fn renew(&mut self) -> Result<Moment, LockError> {
-        let asked_at = boot_now();
+        let sent_at = boot_now();
         match self.run_command(None).await? {
             None => Err(LockError::Lost("this machine is no longer the leader".into())),
-            now if now == self.token => Ok(asked_at),
+            now if now == self.token => Ok(sent_at),
             Some(now) => Err(LockError::Lost(format!("another term has begun: {now}"))),
         }
     }

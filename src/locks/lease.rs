@@ -17,7 +17,7 @@ pub struct Lease {
     /// The time from one renewal to the next.
     renewal_interval: Duration,
     /// When the latest successful renewal was sent.
-    asked_at: Moment,
+    sent_at: Moment,
     /// Set only for an `exec:` lock, where a command of the user stands in for the lock service.
     command: Option<CommandTtl>,
 }
@@ -57,7 +57,7 @@ impl Lease {
             // TCP backs off during an outage, so a renewal arrives some time after the outage has ended. With the
             // default ttl, this interval leaves enough time for 5 s without packets.
             renewal_interval: (ttl / 8).max(RENEWAL_INTERVAL_MIN).min(ttl / 3),
-            asked_at: Moment(0),
+            sent_at: Moment(0),
             command: None,
         };
         // The client renews after a third of the ttl at the latest. This leaves time to try a failed renewal again.
@@ -79,13 +79,13 @@ impl Lease {
 
     /// Records a successful renewal whose response has come `now`. Unlike [`Lease::renewed`], it also extends the ttl
     /// of a slow `exec:` command.
-    pub(crate) fn record_renewal(&mut self, asked_at: Moment, now: Moment) {
+    pub(crate) fn record_renewal(&mut self, sent_at: Moment, now: Moment) {
         if let Some(CommandTtl { least, most }) = self.command {
-            let wanted = least + Duration::from_secs(6 * now.since(asked_at).as_secs());
+            let wanted = least + Duration::from_secs(6 * now.since(sent_at).as_secs());
             self.ttl = self.ttl.max(wanted.min(most));
             self.renewal_interval = self.ttl / 4;
         }
-        self.renewed(asked_at);
+        self.renewed(sent_at);
     }
 
     pub(crate) fn grace(&self) -> Duration {
@@ -108,15 +108,15 @@ impl Lease {
         }
     }
 
-    /// Records a successful renewal, which the client sent at `asked_at`.
-    pub fn renewed(&mut self, asked_at: Moment) {
-        self.asked_at = self.asked_at.max(asked_at);
+    /// Records a successful renewal, which the client sent at `sent_at`.
+    fn renewed(&mut self, sent_at: Moment) {
+        self.sent_at = self.sent_at.max(sent_at);
     }
 
     /// What the holder does at this moment.
     #[must_use]
-    pub fn next(&self, now: Moment) -> LeaseAction {
-        let renew_at = self.asked_at.plus(self.renewal_interval);
+    pub fn next_action(&self, now: Moment) -> LeaseAction {
+        let renew_at = self.sent_at.plus(self.renewal_interval);
         if now >= self.end_at() {
             LeaseAction::End
         } else if now >= renew_at {
@@ -129,13 +129,13 @@ impl Lease {
     /// When the holder tells the job to end, unless the lease is renewed before.
     #[must_use]
     pub fn end_at(&self) -> Moment {
-        self.asked_at.plus(self.ttl - self.margin() - self.grace)
+        self.sent_at.plus(self.ttl - self.margin() - self.grace)
     }
 
     /// When all processes of the job must have ended.
     #[must_use]
     pub fn kill_at(&self) -> Moment {
-        self.asked_at.plus(self.ttl - self.margin())
+        self.sent_at.plus(self.ttl - self.margin())
     }
 
     /// Extra time for the killing itself, and for clocks that differ a little.
@@ -173,7 +173,7 @@ mod tests {
         for (ttl, pause) in [(15_000, 1_875), (6_000, 1_000), (2_400, 800)] {
             let lease = Lease::new(Duration::from_millis(ttl), None).unwrap();
             assert_eq!(
-                lease.next(Moment(0)),
+                lease.next_action(Moment(0)),
                 LeaseAction::Wait(Duration::from_millis(pause))
             );
         }
@@ -215,18 +215,18 @@ mod tests {
             // The service counts from the moment at which it has read the request.
             let mut ends_at_service = now + below(50) + ttl;
             let ended = loop {
-                match lease.next(Moment(now * MS)) {
+                match lease.next_action(Moment(now * MS)) {
                     LeaseAction::Wait(wait) => now += u64::try_from(wait.as_millis()).unwrap().max(1),
                     LeaseAction::Renew => {
-                        let asked_at = now;
+                        let sent_at = now;
                         let there = below(400);
                         let back = below(400);
                         let arrives = below(4) > 0;
                         let answered = below(4) > 0;
-                        if arrives && asked_at + there < ends_at_service {
-                            ends_at_service = asked_at + there + ttl;
+                        if arrives && sent_at + there < ends_at_service {
+                            ends_at_service = sent_at + there + ttl;
                             if answered {
-                                lease.renewed(Moment(asked_at * MS));
+                                lease.renewed(Moment(sent_at * MS));
                             }
                         }
                         now += there + back + 1;

@@ -1,4 +1,4 @@
-//! Clients of lock services. `fencegate hold` uses a [`Lock`] to acquire a lock, renew its lease and release it.
+//! Clients of lock services. `fencegate hold` uses a [`LockClient`] to acquire a lock, renew its lease and release it.
 //! A gate uses a [`LockObserver`] to read which fencing token the present holder has.
 //!
 //! A holder gets its token from the transaction that acquires the lock, and never reads it again. A later read
@@ -9,7 +9,6 @@
 
 mod barrier;
 mod consul;
-mod contender;
 mod election;
 mod election_queue;
 mod etcd;
@@ -38,7 +37,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::time::Duration;
 
-pub(crate) use self::contender::LockContender;
+use async_trait::async_trait;
+
 pub(crate) use self::election::{Candidacy, ElectionFollower, IdentityError, IdentityPattern};
 pub(crate) use self::holder::{HolderSince, LockHolder};
 pub use self::lease::{Lease, LeaseAction};
@@ -53,7 +53,7 @@ pub(crate) use self::postgres::is_direct_service as is_direct_postgres_service;
 pub(crate) use self::recorder::RunRecorder;
 pub(crate) use self::redis::sentinel_service;
 pub(crate) use self::redis::{RedisDatabase, redis_database};
-use self::runs::StoredRuns;
+pub(crate) use self::runs::StoredRuns;
 pub(crate) use self::runs::{JobRun, RunsError};
 pub(crate) use self::status::{LockStatus, RunHistory};
 pub(crate) use self::wait_reason::{AcquireProgress, WaitReason};
@@ -66,120 +66,79 @@ pub(crate) use crate::net::command::is_helper;
 /// The client of one lock at a lock service.
 ///
 /// Only one call is under way at a time. A call that was dropped before its end may be made again.
-pub trait Lock {
+#[async_trait(?Send)]
+pub(crate) trait LockClient {
     /// Acquires the lock. With `wait`, it returns when the lock is held. Without `wait`, it returns `None` if
-    /// another holder has the lock.
+    /// another holder has the lock. It records in `progress` what each response of the service shows.
     ///
-    /// If the service has a queue, a waiting client keeps its position there until [`Lock::release`].
-    fn take(&mut self, wait: bool) -> BoxFuture<'_, Option<Grant>>;
-
-    /// Renews the lease. The lease then lasts for its whole ttl from the returned moment.
-    fn keep(&mut self) -> BoxFuture<'_, Moment>;
-
-    /// Whether the lock was tied to a connection that has ended. The client knows this without a request to the
-    /// service.
-    fn is_cut(&self) -> bool;
-
-    /// Has no effect: every lock is renewed early enough to survive an outage of a few seconds.
-    #[doc(hidden)]
-    fn restarts_slowly(&self) -> bool {
-        false
-    }
-
-    /// Releases the lock, or leaves its queue.
-    fn release(&mut self) -> BoxFuture<'_, ()>;
-
-    /// Waits until all parties of a barrier (see [`open_barrier`]) have released it. A plain lock has only one holder,
-    /// so the call returns at once for it.
-    fn released_by_all(&mut self) -> BoxFuture<'_, ()>;
-
-    /// The token of the present holder. `None` if the lock is free, or if its holder has no token.
-    fn holder(&mut self) -> BoxFuture<'_, Option<LockToken>>;
-}
-
-/// The boxed future of a call to a lock service.
-pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, LockError>> + 'a>>;
-
-/// The trait that each lock service implements. It has plain async methods, and blanket impls turn it into the
-/// object-safe [`Lock`] and [`LockContender`]. Those two traits document the methods.
-trait LockClient {
-    /// The value that [`LockContender::is_holder_proof`] returns.
-    const IS_HOLDER_PROOF: bool = true;
-
+    /// If the service has a queue, a waiting client keeps its position there until [`LockClient::release`].
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError>;
 
+    /// Renews the lease. The lease then lasts for its whole ttl from the returned moment.
     async fn renew(&mut self) -> Result<Moment, LockError>;
 
-    fn is_cut(&self) -> bool {
-        false
-    }
-
-    async fn until_cut(&self) {
-        std::future::pending().await
-    }
-
+    /// Releases the lock, or leaves its queue.
     async fn release(&mut self) -> Result<(), LockError>;
 
+    /// Waits until all parties of a barrier have released it. A plain lock has only one holder, so the call returns at
+    /// once for it.
     async fn released_by_all(&mut self) -> Result<(), LockError> {
         Ok(())
     }
 
+    /// Whether the lock was tied to a connection that has ended. The client knows this without a request to the
+    /// service.
+    fn is_disconnected(&self) -> bool {
+        false
+    }
+
+    /// Returns as soon as the connection to which the lock is tied has ended. Never returns for other locks.
+    async fn until_disconnected(&self) {
+        std::future::pending().await
+    }
+
+    /// The token of the present holder. `None` if the lock is free, or if its holder has no token.
     async fn holder(&mut self) -> Result<Option<LockToken>, LockError>;
 
+    /// Whether a token from [`LockClient::holder`] proves that the lock is busy.
+    fn is_holder_proof(&self) -> bool {
+        true
+    }
+
+    /// Describes the present holder, or returns `None` if the lock is free. It changes nothing at the service.
     async fn describe_holder(&mut self) -> Result<Option<LockHolder>, LockError> {
         Err(LockError::Refused("only a lock service can name a holder".into()))
     }
 
+    /// Reads the record of the job's runs. It changes nothing at the service.
     async fn load_runs(&mut self) -> Result<StoredRuns, RunsError> {
         Err(RunsError::NotKept)
     }
 
+    /// Replaces the record of the runs, unless a holder with a higher token has written it.
     async fn save_runs(&mut self, _token: u64, _text: &str) -> Result<(), RunsError> {
         Err(RunsError::NotKept)
     }
 }
 
-impl<C: LockClient> Lock for C {
-    fn take(&mut self, wait: bool) -> BoxFuture<'_, Option<Grant>> {
-        Box::pin(async move { LockClient::acquire(self, wait, &AcquireProgress::default()).await })
-    }
-
-    fn keep(&mut self) -> BoxFuture<'_, Moment> {
-        Box::pin(LockClient::renew(self))
-    }
-
-    fn is_cut(&self) -> bool {
-        LockClient::is_cut(self)
-    }
-
-    fn release(&mut self) -> BoxFuture<'_, ()> {
-        Box::pin(LockClient::release(self))
-    }
-
-    fn released_by_all(&mut self) -> BoxFuture<'_, ()> {
-        Box::pin(LockClient::released_by_all(self))
-    }
-
-    fn holder(&mut self) -> BoxFuture<'_, Option<LockToken>> {
-        Box::pin(LockClient::holder(self))
-    }
-}
+/// The boxed future of a call to a lock service.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, LockError>> + 'a>>;
 
 /// The result of acquiring a lock: the token, and the start of the lease.
 #[derive(Clone, Copy, Debug)]
 pub struct Grant {
     /// The lock's token for this holder.
-    pub number: LockToken,
+    pub token: LockToken,
     /// When the client sent the request that began the lease, on the clock of [`crate::base::clock::boot_now`].
     /// The lease lasts for its whole ttl from then on.
-    pub asked_at: Moment,
+    pub sent_at: Moment,
 }
 
 impl Grant {
-    fn of(number: u64, asked_at: Moment) -> Grant {
+    fn of(token: u64, sent_at: Moment) -> Grant {
         Grant {
-            number: LockToken::of(number),
-            asked_at,
+            token: LockToken::of(token),
+            sent_at,
         }
     }
 }
@@ -277,14 +236,14 @@ struct ServiceDescriptor {
 }
 
 /// Creates the client of a lock whose lease has this ttl. It appends warnings that the user should see.
-type OpenLockFn = fn(&LockUrl, Duration, &mut Vec<String>) -> Result<Box<dyn LockContender>, OpenLockError>;
+type OpenLockFn = fn(&LockUrl, Duration, &mut Vec<String>) -> Result<Box<dyn LockClient>, OpenLockError>;
 
 /// Creates a read-only client.
 type OpenObserverFn = fn(&LockUrl) -> Result<Box<dyn LockObserver>, OpenLockError>;
 /// Creates a client that follows the election at this URL.
 type OpenElectionFn = fn(&LockUrl, IdentityPattern) -> Result<Box<dyn ElectionFollower>, OpenLockError>;
 /// Creates the client of a barrier for this number of parties.
-type OpenBarrierFn = fn(&LockUrl, usize, Duration) -> Result<Box<dyn LockContender>, OpenLockError>;
+type OpenBarrierFn = fn(&LockUrl, usize, Duration) -> Result<Box<dyn LockClient>, OpenLockError>;
 
 /// All lock services that have URLs.
 const SERVICES: [&ServiceDescriptor; 7] = [
@@ -296,36 +255,6 @@ const SERVICES: [&ServiceDescriptor; 7] = [
     &postgres::SERVICE,
     &mysql::SERVICE,
 ];
-
-/// Creates the client of the lock that a URL names, with a lease of `ttl`. Also returns warnings that the user
-/// should see.
-///
-/// # Errors
-/// The URL is invalid. The text says how to correct it.
-pub fn open(url: &str, ttl: Duration) -> Result<(Box<dyn Lock>, Vec<String>), String> {
-    open_named(&LockRequest::of(url, ttl))
-        .map(|opened| (opened.lock as Box<dyn Lock>, opened.warnings))
-        .map_err(|error| error.to_string())
-}
-
-/// Creates the client of a barrier: `parties` clients start together and end together, and all get the same token.
-/// The other arguments and the result are those of [`open`].
-///
-/// # Errors
-/// The URL is invalid, or its service has no barriers.
-pub fn open_barrier(
-    url: &str,
-    parties: usize,
-    ttl: Duration,
-) -> Result<(Box<dyn Lock>, Vec<String>), String> {
-    let request = LockRequest {
-        parties: Some(parties),
-        ..LockRequest::of(url, ttl)
-    };
-    open_named(&request)
-        .map(|opened| (opened.lock as Box<dyn Lock>, opened.warnings))
-        .map_err(|error| error.to_string())
-}
 
 fn service_of(text: &str) -> Result<&'static ServiceDescriptor, OpenLockError> {
     let scheme = UrlParts::split(text)

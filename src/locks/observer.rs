@@ -15,8 +15,7 @@ pub trait LockObserver {
     fn batch_max(&self) -> usize;
 
     /// Declares, before the first call, that only this lock matters. The lock may have a key outside of the `prefix`
-    /// that later calls give.
-    #[doc(hidden)]
+    /// that later calls give. Only a service with such keys needs to know that.
     fn limit_to(&mut self, _lock: &str) {}
 
     /// Waits for changes of the locks whose names begin with `prefix`, for a few seconds at most.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::{
-    ElectionFollower, IdentityPattern, LockContender, LockRank, OpenLockError, ServiceDescriptor, exec,
+    ElectionFollower, IdentityPattern, LockClient, LockRank, OpenLockError, ServiceDescriptor, exec,
     service_of,
 };
 use crate::base::url::{UrlRedactor, is_secret};
@@ -12,7 +12,7 @@ use crate::endpoint::lock_url::{LockUrl, LockUrlError, LockUrlForm};
 
 /// The client of a lock or a barrier that is not acquired yet.
 pub(crate) struct OpenedLock {
-    pub(crate) lock: Box<dyn LockContender>,
+    pub(crate) lock: Box<dyn LockClient>,
     pub(crate) warnings: Vec<String>,
     /// The name under which a [`LockObserver`](super::LockObserver) of the same service finds the holder.
     /// `None` for a barrier.
@@ -39,18 +39,6 @@ pub(crate) struct LockRequest<'a> {
 }
 
 impl LockRequest<'_> {
-    pub(super) fn of(url: &str, ttl: Duration) -> LockRequest<'_> {
-        LockRequest {
-            url,
-            is_in_arguments: true,
-            name: None,
-            parties: None,
-            wants_lease: false,
-            ttl,
-            command_ttl_max: ttl,
-        }
-    }
-
     /// Whether `wants_lease` has an effect at the URL's service.
     pub(crate) fn can_be_lease(&self) -> bool {
         service_of(self.url).is_ok_and(|service| service.open_lease.is_some())

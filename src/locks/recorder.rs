@@ -3,7 +3,7 @@
 
 use super::holder::HolderProcess;
 use super::runs::{JobRun, JobRunEnd, RunHistoryRecord, RunsError};
-use super::{LockContender, LockToken};
+use super::{LockClient, LockToken};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 
@@ -29,7 +29,7 @@ impl RunRecorder {
     /// The call may be dropped.
     pub(crate) async fn record(
         &mut self,
-        lock: &mut dyn LockContender,
+        lock: &mut dyn LockClient,
         exit_code: Option<u8>,
     ) -> Result<(), RunsError> {
         let elapsed_ms = || u64::try_from(boot_now().since(self.began).as_millis()).unwrap_or(0);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::holder::{HolderSince, LockHolder};
 use super::runs::{JobRun, RunHistoryRecord, RunsError};
-use super::{LockContender, LockError, LockToken};
+use super::{LockClient, LockError, LockToken};
 
 /// The holder of one lock, and the history of its job.
 pub(crate) struct LockStatus {
@@ -24,7 +24,7 @@ pub(crate) struct RunHistory {
 }
 
 impl LockStatus {
-    pub(crate) async fn read(lock: &mut dyn LockContender) -> Result<LockStatus, LockError> {
+    pub(crate) async fn read(lock: &mut dyn LockClient) -> Result<LockStatus, LockError> {
         let mut holder = lock.describe_holder().await?;
         let mut stored = lock.load_runs().await;
         // A run that began between the two reads would look like a run that never ended, so both are read again.

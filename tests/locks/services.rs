@@ -16,7 +16,7 @@ use crate::harness::poll::poll;
 use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::programs::with_clients;
 use crate::harness::redis::Server;
-use crate::locks::hold::{LONGER_THAN_SHORT_TTL, SHORT_TTL};
+use crate::locks::hold::{self, LONGER_THAN_SHORT_TTL, SHORT_TTL};
 use crate::locks::status::{as_json, process};
 
 /// The arguments with which `hold` takes a lock.
@@ -539,7 +539,7 @@ fn start_and_end_together(barrier: &str) {
     }
 }
 
-// ---- the watch that a gate uses
+// ---- the token of another holder
 
 #[test]
 fn a_new_holder_is_noticed() {
@@ -562,18 +562,15 @@ fn a_new_holder_in_consul_is_noticed() {
 }
 
 fn assert_holders_are_noticed<const N: usize>(locks: [Lock; N]) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
     for lock in locks {
         let url = lock.url.replace("me@", &format!("me:{PASSWORD}@"));
-        let (mut watched, _) = fencegate::locks::open(&url, Duration::from_secs(10)).unwrap();
-        assert_eq!(runtime.block_on(watched.holder()), Ok(None), "{url}");
+        let attempt = || hold::run(hold::hold(&url, &["--try"], "true"));
+        assert_eq!(attempt().0, 0, "{url}");
         let holder = Holder::start(&lock);
-        let seen = runtime.block_on(watched.holder()).unwrap();
-        assert_eq!(seen.unwrap().to_string(), holder.words[0]);
+        let (code, printed) = attempt();
+        let token = format!("its token is {}", holder.words[0]);
+        assert!(code == 75 && printed.contains(&token), "{url}: {code}: {printed}");
         assert_eq!(holder.finish(), 0);
-        assert_eq!(runtime.block_on(watched.holder()), Ok(None), "{url}");
+        assert_eq!(attempt().0, 0, "{url}");
     }
 }

@@ -18,6 +18,7 @@ mod version;
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
@@ -72,7 +73,7 @@ struct ConsulLock {
 /// The result of renewing the session and then reading the key.
 struct SessionRenewal {
     /// When the renewal was sent. `None` if Consul doesn't know the session.
-    asked_at: Option<Moment>,
+    sent_at: Option<Moment>,
     /// The key as it was read after the renewal. `index` is Consul's index at that read.
     entry: ConsulKey,
     index: u64,
@@ -153,11 +154,11 @@ impl ConsulLock {
         let renew = format!("/v1/session/renew/{session}");
         let read = self.read_path();
         let renewing = self.agents.renew(async |agent: &ConsulAgent| {
-            let asked_at = boot_now();
+            let sent_at = boot_now();
             let renewed = agent.call("PUT", &renew, "").await?;
             let response = agent.call("GET", &read, "").await?;
             Ok(SessionRenewal {
-                asked_at: (renewed.status() == StatusCode::OK).then_some(asked_at),
+                sent_at: (renewed.status() == StatusCode::OK).then_some(sent_at),
                 entry: ConsulKey::one(&response)?,
                 index: index_of(&response).unwrap_or(0),
             })
@@ -234,13 +235,14 @@ impl ConsulLock {
     }
 }
 
+#[async_trait(?Send)]
 impl LockClient for ConsulLock {
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         let began = Instant::now();
         loop {
             let session = self.session().await?;
             let mut renewal = self.renew_session(&session).await?;
-            let Some(mut asked_at) = renewal.asked_at else {
+            let Some(mut sent_at) = renewal.sent_at else {
                 self.session = None;
                 continue;
             };
@@ -257,13 +259,10 @@ impl LockClient for ConsulLock {
             };
             match outcome {
                 ConsulAttempt::Acquired(token) => {
-                    if boot_now().since(asked_at) > self.ttl / 3 {
-                        asked_at = self.renew().await?;
+                    if boot_now().since(sent_at) > self.ttl / 3 {
+                        sent_at = self.renew().await?;
                     }
-                    return Ok(Some(Grant {
-                        number: token,
-                        asked_at,
-                    }));
+                    return Ok(Some(Grant { token, sent_at }));
                 }
                 ConsulAttempt::Busy if wait => progress.record(WaitReason::Holder),
                 ConsulAttempt::Busy => return self.release().await.map(|()| None),
@@ -285,8 +284,8 @@ impl LockClient for ConsulLock {
             return Err(LockError::Lost("there is no session to renew".into()));
         };
         let renewal = self.renew_session(session).await?;
-        match (renewal.asked_at, renewal.entry.session == *session) {
-            (Some(asked_at), true) => Ok(asked_at),
+        match (renewal.sent_at, renewal.entry.session == *session) {
+            (Some(sent_at), true) => Ok(sent_at),
             (Some(_), false) => Err(LockError::Lost(
                 "the lock's key belongs to another session".into(),
             )),

@@ -28,7 +28,7 @@ impl EtcdLock {
 impl BarrierClient for EtcdLock {
     async fn ensure_entry(&mut self) -> Result<(String, Moment), LockError> {
         let entry = self.ensure_entry().await?;
-        Ok((entry.key, entry.lease.asked_at))
+        Ok((entry.key, entry.lease.sent_at))
     }
 
     fn forget_entry(&mut self) {

@@ -59,7 +59,7 @@ struct EtcdLockConnection {
 /// The result of a keep-alive, and of the read that was sent with it.
 pub(super) struct KeepAliveResult {
     /// When both requests were sent.
-    pub(super) asked_at: Moment,
+    pub(super) sent_at: Moment,
     /// A leader has extended the lease. That leader may already have been replaced.
     pub(super) is_extended: bool,
     /// The Raft term that the quorum has confirmed.
@@ -194,7 +194,7 @@ impl EtcdLockCluster {
     /// a keep-alive without asking the other members.
     pub(super) async fn renew(&self, lease: i64, key: &str) -> Result<KeepAliveResult, LockError> {
         let renewing = self.call_hedged(HedgePolicy::Renewal, async |client| {
-            let asked_at = boot_now();
+            let sent_at = boot_now();
             let mut keys = client.kv_client();
             let keep_alive = async {
                 match client.lease_client().keep_alive(lease).await {
@@ -204,7 +204,7 @@ impl EtcdLockCluster {
             };
             let (is_extended, read) = tokio::try_join!(keep_alive, keys.get(key, None))?;
             Ok(KeepAliveResult {
-                asked_at,
+                sent_at,
                 is_extended,
                 term: read.header().map_or(0, ResponseHeader::raft_term),
                 key: read.kvs().first().cloned(),

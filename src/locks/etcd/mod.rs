@@ -22,6 +22,7 @@ mod url_error;
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use etcd_client::{
     Compare, CompareOp, GetOptions, KeyValue, PutOptions, SortOrder, SortTarget, Txn, TxnOp, WatchOptions,
 };
@@ -95,7 +96,7 @@ struct EtcdLease {
     /// The Raft term before the client requested the lease.
     term: u64,
     /// The lease lasts for its whole ttl from this moment.
-    asked_at: Moment,
+    sent_at: Moment,
 }
 
 impl EtcdLock {
@@ -138,7 +139,7 @@ impl EtcdLock {
         let age = self
             .entry
             .as_ref()
-            .map(|entry| boot_now().since(entry.lease.asked_at));
+            .map(|entry| boot_now().since(entry.lease.sent_at));
         (self.ttl / 4).saturating_sub(age.unwrap_or_default())
     }
 
@@ -178,9 +179,9 @@ impl EtcdLock {
 
     fn register_lease(&mut self, term: u64) -> EtcdLease {
         let id = i64::from_str_radix(&random_id()[..15], 16).expect("15 hex digits fit") | 1;
-        let asked_at = boot_now();
-        self.leases.push(EtcdLease { id, term, asked_at });
-        EtcdLease { id, term, asked_at }
+        let sent_at = boot_now();
+        self.leases.push(EtcdLease { id, term, sent_at });
+        EtcdLease { id, term, sent_at }
     }
 
     /// Creates the lease, writes the key with it if `when` is true, and reads the key. If the response is lost and the
@@ -244,6 +245,7 @@ impl EtcdLock {
     }
 }
 
+#[async_trait(?Send)]
 impl LockClient for EtcdLock {
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         loop {
@@ -270,7 +272,7 @@ impl LockClient for EtcdLock {
                 progress.record(WaitReason::Holder);
                 self.wait_for(older.key(), WatchOptions::new(), revision).await;
             } else if let Some(entry) = self.renewed_entry().await? {
-                return Ok(Some(Grant::of(entry.token.unsigned_abs(), entry.lease.asked_at)));
+                return Ok(Some(Grant::of(entry.token.unsigned_abs(), entry.lease.sent_at)));
             }
         }
     }
@@ -287,11 +289,11 @@ impl LockClient for EtcdLock {
             entry.lease = self.move_key(&entry.key, &own, renewal.term).await?;
         } else if renewal.is_extended {
             // Any later leader is elected after the read was sent, and restarts the ttl of all leases.
-            entry.lease.asked_at = renewal.asked_at;
+            entry.lease.sent_at = renewal.sent_at;
         } else {
             return Err(LockError::Away("etcd's leader has not renewed the lease".into()));
         }
-        Ok(self.entry.insert(entry).lease.asked_at)
+        Ok(self.entry.insert(entry).lease.sent_at)
     }
 
     async fn release(&mut self) -> Result<(), LockError> {

@@ -8,6 +8,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use async_trait::async_trait;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -50,7 +51,7 @@ struct HeldTerm {
     record: LeaseRecord,
     token: u64,
     /// When the last successful renewal was sent. The Lease lasts for its ttl from then on.
-    asked_at: Moment,
+    sent_at: Moment,
 }
 
 impl LeaseLock {
@@ -71,10 +72,10 @@ impl LeaseLock {
         let mut free_at = None;
         let mut has_seen_renewal = false;
         loop {
-            let asked_at = boot_now();
+            let sent_at = boot_now();
             let found = match self.api.get(&self.name).await {
                 // Once `hold --try` has begun to wait for the Lease's expiry, a short outage doesn't end the wait.
-                Err(LockError::Away(_)) if !wait && free_at.is_some_and(|at| asked_at < at) => {
+                Err(LockError::Away(_)) if !wait && free_at.is_some_and(|at| sent_at < at) => {
                     sleep(POLL_INTERVAL).await;
                     continue;
                 }
@@ -108,10 +109,10 @@ impl LeaseLock {
             }
             if status.left.is_zero() {
                 progress.record(WaitReason::NoResponse);
-                self.state = LeaseLockState::Acquiring(asked_at);
-                let asked_at = boot_now();
+                self.state = LeaseLockState::Acquiring(sent_at);
+                let sent_at = boot_now();
                 if let Some(record) = self.write_acquisition(found).await? {
-                    return self.begin_term(record, asked_at).map(|()| true);
+                    return self.begin_term(record, sent_at).map(|()| true);
                 }
                 continue;
             }
@@ -153,7 +154,7 @@ impl LeaseLock {
         }
     }
 
-    fn begin_term(&mut self, record: LeaseRecord, asked_at: Moment) -> Result<(), LockError> {
+    fn begin_term(&mut self, record: LeaseRecord, sent_at: Moment) -> Result<(), LockError> {
         if record.holder() != Some(&self.identity) || record.duration().is_none_or(|time| time < self.ttl) {
             return Err(LockError::Refused(
                 "the Lease was not stored as it was written; exempt it from the webhook or policy that changes it".into(),
@@ -163,7 +164,7 @@ impl LeaseLock {
         self.state = LeaseLockState::Held(Box::new(HeldTerm {
             token: record.version,
             record,
-            asked_at,
+            sent_at,
         }));
         Ok(())
     }
@@ -172,7 +173,7 @@ impl LeaseLock {
     /// token.
     async fn publish_token(&mut self) -> Result<Grant, LockError> {
         let mut grant = self.update_in_term(false).await?;
-        if boot_now().since(grant.asked_at) > self.ttl / 3 {
+        if boot_now().since(grant.sent_at) > self.ttl / 3 {
             grant = self.update_in_term(true).await?;
         }
         Ok(grant)
@@ -186,7 +187,7 @@ impl LeaseLock {
         };
         let why = loop {
             let mut lease = term.record.object.clone();
-            let asked_at = boot_now();
+            let sent_at = boot_now();
             lease["metadata"]["annotations"][TOKEN_ANNOTATION] =
                 json!(format!("{} {}", term.token, self.identity));
             if renews {
@@ -194,13 +195,13 @@ impl LeaseLock {
             }
             let written = self.api.update(&self.name, &lease).await?;
             // A gate may have seen the Lease expire, and would then refuse this token.
-            if boot_now().since(term.asked_at) >= self.ttl {
+            if boot_now().since(term.sent_at) >= self.ttl {
                 break "the Lease was not renewed in time".to_owned();
             }
             if let Some(record) = written {
                 term.record = record;
-                term.asked_at = if renews { asked_at } else { term.asked_at };
-                return Ok(Grant::of(term.token, term.asked_at));
+                term.sent_at = if renews { sent_at } else { term.sent_at };
+                return Ok(Grant::of(term.token, term.sent_at));
             }
             match self.api.get(&self.name).await? {
                 // The conflict came from an edit such as a new label, or from our own write whose response was lost.
@@ -227,9 +228,12 @@ impl LeaseLock {
     }
 }
 
+#[async_trait(?Send)]
 impl LockClient for LeaseLock {
     /// A Lease keeps the token of a holder that has died, so a token doesn't prove that the lock is busy.
-    const IS_HOLDER_PROOF: bool = false;
+    fn is_holder_proof(&self) -> bool {
+        false
+    }
 
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         loop {
@@ -248,7 +252,7 @@ impl LockClient for LeaseLock {
     }
 
     async fn renew(&mut self) -> Result<Moment, LockError> {
-        Ok(self.update_in_term(true).await?.asked_at)
+        Ok(self.update_in_term(true).await?.sent_at)
     }
 
     async fn release(&mut self) -> Result<(), LockError> {

@@ -164,7 +164,7 @@ impl sql::SqlLockSession for MysqlLockSession {
         if !self.get_lock_and_store_token(wait, progress).await? {
             return Ok(None);
         }
-        let asked_at = boot_now();
+        let sent_at = boot_now();
         let own: Option<(u64, u64, Option<String>)> =
             self.runner.rows(self.fill_for_lock(OWN_TOKEN)).await?.pop();
         let (token, clock, engine) = own.ok_or_else(|| session_lost(OTHER_CONNECTION))?;
@@ -178,19 +178,19 @@ impl sql::SqlLockSession for MysqlLockSession {
                 "run: ALTER TABLE fencegate_locks ENGINE=InnoDB",
             ));
         }
-        Ok(Some(Grant::of(token, asked_at)))
+        Ok(Some(Grant::of(token, sent_at)))
     }
 
     async fn renew(&mut self) -> Result<Moment, LockError> {
-        let asked_at = boot_now();
+        let sent_at = boot_now();
         let renewed = self.runner.rows(self.fill_for_lock(RENEW)).await;
         match renewed.map_err(errors::renewal_error)?.pop() {
-            Some((true, true)) => Ok(asked_at),
+            Some((true, true)) => Ok(sent_at),
             Some((true, false)) if self.is_only_host => {
                 warn(
                     "the lock's server has become read-only; if another one replaces it, the lock is free there",
                 );
-                Ok(asked_at)
+                Ok(sent_at)
             }
             Some((true, false)) => Err(LockError::Lost(
                 "the lock's server has become read-only, and the lock is free on the next primary".into(),

@@ -186,12 +186,12 @@ impl sql::SqlLockSession for PostgresLockSession {
             false => NO_WAIT_TIMEOUT,
         };
         let mut ended_lease = 0;
-        let (number, mut asked_at) = loop {
-            let asked_at = boot_now();
+        let (number, mut sent_at) = loop {
+            let sent_at = boot_now();
             progress.record(WaitReason::Commit);
             let counting = timeout(limit, self.count(ended_lease));
             if let Some(number) = counting.await.map_err(|_late| progress.to_error())?? {
-                break (number, asked_at);
+                break (number, sent_at);
             }
             match sql::wait_for_lease_end(self, wait, progress).await? {
                 Some(token) => ended_lease = token,
@@ -199,17 +199,17 @@ impl sql::SqlLockSession for PostgresLockSession {
             }
         };
         // The commit may have waited for a standby or for a lock on the table.
-        if boot_now().since(asked_at) > self.host.ttl / 10 {
-            asked_at = self.renew().await?;
+        if boot_now().since(sent_at) > self.host.ttl / 10 {
+            sent_at = self.renew().await?;
         }
-        Ok(Some(Grant::of(number, asked_at)))
+        Ok(Some(Grant::of(number, sent_at)))
     }
 
     async fn renew(&mut self) -> Result<Moment, LockError> {
-        let asked_at = boot_now();
+        let sent_at = boot_now();
         let renewed = self.query_for_lock(RENEW).await;
         match renewed.map_err(|error| errors::renewal_error(&error))?.get(0) {
-            true => Ok(asked_at),
+            true => Ok(sent_at),
             false => Err(session_lost(&format!(
                 "a different session answered; behind a pooler, {POOLER_HINT}"
             ))),

@@ -22,6 +22,7 @@ mod views;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use tokio::time::sleep;
 
 use self::keys::{LockScript, RedisLocker, ScriptReply};
@@ -152,6 +153,7 @@ impl RedisLock {
     }
 }
 
+#[async_trait(?Send)]
 impl LockClient for RedisLock {
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         loop {

@@ -43,7 +43,7 @@ impl<M: SqlHost> LockDatabase<M> {
         &mut self,
         request: impl AsyncFnOnce(&mut M::Session) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut session = match self.session.take().filter(|session| !session.is_cut()) {
+        let mut session = match self.session.take().filter(|session| !session.is_disconnected()) {
             Some(session) => session,
             None => self.connect(SessionPurpose::Statements).await?,
         };

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::database::{self, LockDatabase};
@@ -86,19 +87,20 @@ impl<M: SqlHost> SqlLease<M> {
     }
 
     /// Finishes the acquisition, with a renewal if it was slow. `None` if the lease has ended before it could be used.
-    async fn begin(&mut self, token: u64, mut asked_at: Moment) -> Result<Option<Grant>, LockError> {
+    async fn begin(&mut self, token: u64, mut sent_at: Moment) -> Result<Option<Grant>, LockError> {
         self.token = token;
         // A commit may have waited for a replica, or this process was paused.
-        if boot_now().since(asked_at) > self.database.hosts.ttl / 10 {
-            asked_at = match self.renew().await {
+        if boot_now().since(sent_at) > self.database.hosts.ttl / 10 {
+            sent_at = match self.renew().await {
                 Err(LockError::Lost(_)) => return Ok(None),
                 renewed => renewed?,
             };
         }
-        Ok(Some(Grant::of(token, asked_at)))
+        Ok(Some(Grant::of(token, sent_at)))
     }
 }
 
+#[async_trait(?Send)]
 impl<M: SqlHost> LockClient for SqlLease<M> {
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         let began = Instant::now();
@@ -122,7 +124,7 @@ impl<M: SqlHost> LockClient for SqlLease<M> {
             }
             let last = last.and_then(LockToken::as_integer).unwrap_or(0);
             match self.try_acquire_after(last, progress).await? {
-                LeaseAttempt::Acquired(token, asked_at) => match self.begin(token, asked_at).await? {
+                LeaseAttempt::Acquired(token, sent_at) => match self.begin(token, sent_at).await? {
                     Some(grant) => return Ok(Some(grant)),
                     None => self.release().await?,
                 },
@@ -139,7 +141,11 @@ impl<M: SqlHost> LockClient for SqlLease<M> {
 
     /// A silent connection may be dead or only slow, so the renewal is hedged on up to two new connections.
     async fn renew(&mut self) -> Result<Moment, LockError> {
-        let open = self.database.session.take().filter(|session| !session.is_cut());
+        let open = self
+            .database
+            .session
+            .take()
+            .filter(|session| !session.is_disconnected());
         let LockDatabase { hosts, name, .. } = &self.database;
         let round_trip = open.as_ref().map(|session| session.server_info().round_trip);
         let head_start =
@@ -153,13 +159,13 @@ impl<M: SqlHost> LockClient for SqlLease<M> {
                 Some(session) => session,
                 None => hosts.primary(name, SessionPurpose::Statements).await?,
             };
-            let asked_at = within(RENEWAL_TIMEOUT, renew_row(&mut session, &row, self.token)).await?;
-            Ok((session, asked_at))
+            let sent_at = within(RENEWAL_TIMEOUT, renew_row(&mut session, &row, self.token)).await?;
+            Ok((session, sent_at))
         };
         let attempts = [open, None, None].map(attempt);
-        let (session, asked_at) = first_response(attempts.into(), head_start).await?;
+        let (session, sent_at) = first_response(attempts.into(), head_start).await?;
         self.database.session = Some(session);
-        Ok(asked_at)
+        Ok(sent_at)
     }
 
     async fn release(&mut self) -> Result<(), LockError> {
@@ -212,7 +218,7 @@ async fn claim_and_store_token(
     session.prepare_for_lease().await?;
     let now = clock(session).await?;
     let token = now.max(last.saturating_add(1));
-    let asked_at = boot_now();
+    let sent_at = boot_now();
     if !row.claim(session, token).await? {
         return Ok(LeaseAttempt::Claimed);
     }
@@ -220,7 +226,7 @@ async fn claim_and_store_token(
         return Ok(LeaseAttempt::Overtaken);
     }
     warn_if_ahead(token, now);
-    Ok(LeaseAttempt::Acquired(token, asked_at))
+    Ok(LeaseAttempt::Acquired(token, sent_at))
 }
 
 async fn renew_row(
@@ -228,9 +234,9 @@ async fn renew_row(
     row: &LeaseRow<'_>,
     token: u64,
 ) -> Result<Moment, LockError> {
-    let asked_at = boot_now();
+    let sent_at = boot_now();
     match row.renew(session).await {
-        Ok(true) => Ok(asked_at),
+        Ok(true) => Ok(sent_at),
         // Only a primary may say that the lease is lost, and the read fails on any other server.
         Ok(false) => match database::holder(session).await? == Some(LockToken::of(token)) {
             true => Err(LockError::Away("the server has not renewed the lease".into())),

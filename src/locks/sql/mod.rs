@@ -59,7 +59,7 @@ pub(super) enum SessionPurpose {
 }
 
 /// A connection to a server. When it is dropped, the server ends the session and releases its lock. The methods that
-/// acquire, renew, release and read a session lock have the contracts of [`super::Lock`] and [`super::LockObserver`].
+/// acquire, renew, release and read a session lock have the contracts of [`super::LockClient`] and [`super::LockObserver`].
 pub(super) trait SqlLockSession {
     fn server_info(&self) -> &SqlServerInfo;
 
@@ -70,7 +70,7 @@ pub(super) trait SqlLockSession {
     /// Tells when the connection has ended.
     fn end(&self) -> &ConnectionEnd;
 
-    fn is_cut(&self) -> bool {
+    fn is_disconnected(&self) -> bool {
         self.end().has_ended()
     }
 

@@ -7,6 +7,7 @@
 
 use std::future::pending;
 
+use async_trait::async_trait;
 use tokio::time::sleep;
 
 use super::database::{self, LockDatabase};
@@ -31,7 +32,7 @@ enum SessionLockState {
     GaveUp,
     Held,
     /// The session that had the lock has ended. A new session, without the lock, may have replaced it.
-    Cut,
+    Disconnected,
 }
 
 impl<M: SqlHost> SessionLock<M> {
@@ -49,10 +50,12 @@ impl<M: SqlHost> SessionLock<M> {
         request: impl AsyncFnOnce(&mut M::Session) -> Result<T, E>,
     ) -> Result<T, E> {
         match (self.state, &mut self.database.session) {
-            (SessionLockState::Held, Some(session)) if !session.is_cut() => return request(session).await,
-            (SessionLockState::Held, _) => self.state = SessionLockState::Cut,
-            (SessionLockState::Acquiring, _) => LockClient::release(self).await?,
-            (SessionLockState::Idle | SessionLockState::GaveUp | SessionLockState::Cut, _) => {}
+            (SessionLockState::Held, Some(session)) if !session.is_disconnected() => {
+                return request(session).await;
+            }
+            (SessionLockState::Held, _) => self.state = SessionLockState::Disconnected,
+            (SessionLockState::Acquiring, _) => self.release().await?,
+            (SessionLockState::Idle | SessionLockState::GaveUp | SessionLockState::Disconnected, _) => {}
         }
         self.database.with_session(request).await
     }
@@ -63,10 +66,11 @@ impl<M: SqlHost> SessionLock<M> {
     }
 }
 
+#[async_trait(?Send)]
 impl<M: SqlHost> LockClient for SessionLock<M> {
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         // A call that was dropped may have left a session that still waits.
-        LockClient::release(self).await?;
+        self.release().await?;
         self.database.session = None;
         self.state = SessionLockState::Idle;
         let connected = self.database.connect(SessionPurpose::SessionLock).await?;
@@ -100,11 +104,14 @@ impl<M: SqlHost> LockClient for SessionLock<M> {
         }
     }
 
-    fn is_cut(&self) -> bool {
-        self.state == SessionLockState::Cut || self.holding_session().is_some_and(SqlLockSession::is_cut)
+    fn is_disconnected(&self) -> bool {
+        self.state == SessionLockState::Disconnected
+            || self
+                .holding_session()
+                .is_some_and(SqlLockSession::is_disconnected)
     }
 
-    async fn until_cut(&self) {
+    async fn until_disconnected(&self) {
         match self.holding_session() {
             Some(session) => session.end().wait().await,
             None => pending().await,
@@ -116,7 +123,7 @@ impl<M: SqlHost> LockClient for SessionLock<M> {
         let Some(mut session) = self
             .database
             .session
-            .take_if(|_| !matches!(state, SessionLockState::Idle | SessionLockState::Cut))
+            .take_if(|_| !matches!(state, SessionLockState::Idle | SessionLockState::Disconnected))
         else {
             return Ok(());
         };

@@ -8,6 +8,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use zookeeper_client::{Client, Error};
 
 use super::connection::ZookeeperConnection;
@@ -146,6 +147,7 @@ impl BarrierClient for ZookeeperBarrier {
 }
 
 /// Only renewal and release are used. The generic barrier (`locks/barrier.rs`) joins the round and reports its token.
+#[async_trait(?Send)]
 impl LockClient for ZookeeperBarrier {
     async fn acquire(&mut self, _wait: bool, _: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         Ok(None)

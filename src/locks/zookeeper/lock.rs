@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use tokio::time::sleep;
 
 use super::ZookeeperEnsemble;
@@ -96,6 +97,7 @@ impl ZookeeperLock {
     }
 }
 
+#[async_trait(?Send)]
 impl LockClient for ZookeeperLock {
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         let mut losses = 0;
@@ -125,8 +127,8 @@ impl LockClient for ZookeeperLock {
         self.entry.renew().await
     }
 
-    fn is_cut(&self) -> bool {
-        self.entry.is_cut()
+    fn is_disconnected(&self) -> bool {
+        self.entry.is_disconnected()
     }
 
     async fn release(&mut self) -> Result<(), LockError> {

@@ -78,7 +78,7 @@ impl ZookeeperQueueEntry {
 
     /// Returns the session, and opens a new one if it has ended. Fails if ZooKeeper's sessions are too short for the ttl.
     pub(super) async fn session(&mut self) -> Result<Rc<ZookeeperSession>, LockError> {
-        if self.is_cut() {
+        if self.is_disconnected() {
             self.nodes.clear();
             self.in_doubt.set(0);
         }
@@ -95,7 +95,7 @@ impl ZookeeperQueueEntry {
         Ok(session)
     }
 
-    pub(super) fn is_cut(&self) -> bool {
+    pub(super) fn is_disconnected(&self) -> bool {
         self.sessions.last().is_some_and(|session| session.has_ended())
     }
 
