@@ -162,8 +162,8 @@ pub(crate) fn server_id(address: &str) -> String {
         .collect()
 }
 
-/// Whether this is the access key of a MinIO user that the lock-down of version 0.7 or 0.8 has created. These versions
-/// copied the job's rights to that user.
+/// Whether this is the access key of a MinIO user that the lock-down of 0.7.0 or 0.8.0 has made, with a copy of the job's
+/// rights. Such a user stays at the store until an operator removes it.
 pub(crate) fn is_copied_user(access_key: &str) -> bool {
     let id = access_key.strip_prefix("fencegate-");
     id.is_some_and(|id| id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))

@@ -34,20 +34,10 @@ pub(super) struct LockDownArgs {
     /// The name that mc has for the MinIO.
     #[arg(long, value_name = "NAME", default_value = DEFAULT_MC_ALIAS)]
     alias: String,
-    /// First add upstream.referer_file to each listener for MinIO or Amazon S3 that lacks it, as in files of version 0.8.
-    #[arg(long, group = "action", conflicts_with = "undo")]
-    migrate: bool,
 }
 
 pub(super) fn run(arguments: &LockDownArgs) -> Result<(), CliError> {
     let runtime = super::runtime()?;
-    if arguments.migrate {
-        let options = arguments.options()?;
-        runtime.block_on(init::migrate(
-            &arguments.file.config,
-            &arguments.chosen_listeners(&options)?,
-        ))?;
-    }
     let options = arguments.options()?;
     let (steps, failures) = runtime.block_on(steps_of(&options, &arguments.chosen_listeners(&options)?));
     let wants_script = arguments.script || arguments.run;
@@ -127,9 +117,6 @@ async fn steps_of(
 fn run_script(script: &str) -> Result<(), CliError> {
     let mut command = Command::new("sh");
     command.args(["-c", script]).stdin(std::process::Stdio::null());
-    if let Ok(program) = std::env::current_exe() {
-        command.env("FENCEGATE", program);
-    }
     match command.status() {
         Ok(status) if status.success() => Ok(()),
         Ok(_) => Err(CliError::runtime("the lock-down's script has not finished")),

@@ -4,7 +4,6 @@
 
 use std::io;
 
-use super::draft::ConfigDraft;
 use super::draft::existing::ExistingListener;
 use super::stores;
 pub(crate) use super::stores::lock_down_options::{DEFAULT_MC_ALIAS, LockDownDirection, LockDownOptions};
@@ -15,10 +14,4 @@ use crate::clients::with_step_timeout;
 pub(crate) async fn step(listener: &ExistingListener, options: &LockDownOptions) -> io::Result<LockDownStep> {
     let url = listener.store()?;
     with_step_timeout(stores::driver_for(&url).lock_down(listener, &url, options)).await
-}
-
-/// For `--migrate`: adds to the draft the keys that an older listener lacks for the present kind of lock-down.
-pub(crate) async fn migrate(listener: &ExistingListener, draft: &mut ConfigDraft) -> io::Result<()> {
-    let url = listener.store()?;
-    with_step_timeout(stores::driver_for(&url).migrate(listener, &url, draft)).await
 }

@@ -14,19 +14,19 @@ fn the_script_for_minio_stops_at_a_wrong_alias_and_at_another_set_up() {
 
 #[test]
 fn verify_finds_the_drift_of_a_released_set_up_and_its_way_over_has_no_gap() {
-    with_minio("minio_rights.py", "from_the_last_release");
+    with_minio("minio_rights.py", "from_a_copied_user");
 }
 
 #[test]
 #[ignore = "runs the table of who gets what twice, with a slow server"]
 fn a_released_set_up_takes_a_second_bucket() {
-    with_minio("minio_rights.py", "more_for_the_last_release");
+    with_minio("minio_rights.py", "more_for_a_copied_user");
 }
 
 #[test]
 #[ignore = "repeats a part of the way over"]
 fn a_released_set_up_has_a_way_back() {
-    with_minio("minio_rights.py", "way_back_of_the_last_release");
+    with_minio("minio_rights.py", "way_back_of_a_copied_user");
 }
 
 #[test]

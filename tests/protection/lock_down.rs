@@ -29,43 +29,27 @@ fn lock_down(job: &Job, file: &str, words: &str) -> ProgramOutput {
 }
 
 #[test]
-fn each_spelling_of_an_upstream_gets_the_secret_once_and_keeps_its_text() {
+fn minio_gets_its_script_only_when_the_listener_has_a_secret() {
     let (job, store) = (Job::new(), server("MinIO"));
-    let url = format!("url: 'http://127.0.0.1:{}'", store.port);
-    let start =
-        format!("version: 1\nlisteners:\n- name: lake\n  bind: ':1'\n  s3: {{}}\n  {CLIENTS}\n  {RULES}\n");
-    for upstream in [
-        format!("{{ {url} }} # ü\n"),
-        format!("\n    # ü\n    {url}\n    settle_after: 2m\n"),
-        format!("\r\n     {url}\r\n"),
-        format!("{{\n    {url},\n  }}"),
-    ] {
-        let before = format!("{start}  upstream: {upstream}");
-        assert!(
-            lock_down(&job, &before, "")
-                .assert_failure()
-                .err
-                .contains("--migrate lake")
-        );
-        assert!(
-            lock_down(&job, &before, "--migrate")
-                .assert_success()
-                .out
-                .contains("--run lake")
-        );
-        let after = fs::read_to_string(job.locks.folder.path().join("fence.yaml")).unwrap();
-        let mut rest = after.chars();
-        assert!(
-            before.chars().all(|sign| rest.any(|kept| kept == sign)),
-            "{after}"
-        );
-        assert_eq!(lock_down(&job, &after, "--migrate").assert_success().err, "");
-        let script = lock_down(&job, &after, "--script lake");
-        assert!(
-            script.assert_success().out.contains("\"arn:aws:s3:::lake/*/*\""),
-            "{script:?}"
-        );
-    }
+    let file = format!(
+        "listeners:\n- name: lake\n  bind: ':1'\n  s3: {{}}\n  {CLIENTS}\n  {RULES}\n  upstream: {{ url: 'http://127.0.0.1:{}' }}",
+        store.port
+    );
+    let refused = lock_down(&job, &file, "");
+    assert!(
+        refused.assert_failure().err.contains("openssl rand"),
+        "{refused:?}"
+    );
+    fs::write(job.locks.folder.path().join("referer"), "0123456789".repeat(4)).unwrap();
+    let script = lock_down(
+        &job,
+        &file.replace("url:", "referer_file: referer, url:"),
+        "--script lake",
+    );
+    assert!(
+        script.assert_success().out.contains("\"arn:aws:s3:::lake/*/*\""),
+        "{script:?}"
+    );
 }
 
 #[test]

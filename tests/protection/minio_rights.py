@@ -122,7 +122,18 @@ def released_set_up():
     return store, steps
 
 
-def from_the_last_release():
+def drop_the_copy():
+    """The steps of docs/upgrading.md."""
+    sh(GATE, "umask 077; openssl rand -hex 20 > fence.referer")
+    sh(GATE, r"sed -i 's/^    upstream:$/&\n      referer_file: fence.referer/' fence.yaml; fencegate reload -c fence.yaml")
+    [removal] = re.findall(r"mc admin user remove .*", sh(GATE, "fencegate lock-down --run s3"))
+    assert "copy of the job's rights" in sh(GATE, "fencegate check -c fence.yaml 2>&1")
+    sh(GATE, r"sed -i -E 's/fence.s3-(access|secret)/fence.s3-job-\1/' fence.yaml; fencegate reload -c fence.yaml")
+    sh(GATE, removal)
+    sh(GATE, f"mc admin policy list store | grep -e '-{removal.split()[-1]}' | xargs -n 1 mc admin policy remove store")
+
+
+def from_a_copied_user():
     _, steps = released_set_up()
     assert (found := verified(steps))["ok"] and found["rights"] == "warning", found
     assert "copy of the job's rights" in sh(GATE, "fencegate check -c fence.yaml 2>&1")
@@ -131,13 +142,12 @@ def from_the_last_release():
         assert not (found := verified(steps))["ok"] and found["rights"] == "fails", (drift, found)
         sh(GATE, f"mc admin {mend}")
 
-    assert "--migrate" in sh(GATE, "! fencegate lock-down --run s3 2>&1")
+    assert "upstream.referer_file" in sh(GATE, "! fencegate lock-down --run s3 2>&1")
     put = f"{CURL} -X PUT -d 1"
     both_ways = f"touch begun; until [ -e end ]; do {put} $URL/reports/own/a; if {put} http://store:9000/reports/own/a; then exit 1; fi; sleep 0.1; done"
     meanwhile = start(JOB1, steps.as_holder(2**52, both_ways))
     until(JOB1, "test -e begun")
-    for _ in range(2):
-        sh(GATE, "\n".join(indented(sh(GATE, "fencegate lock-down --migrate"))))
+    drop_the_copy()
     sh(JOB1, "touch end")
     assert meanwhile.wait(PATIENCE) == 0
     assert len(policies()) == 1 and "fencegate-" not in sh(GATE, "mc admin user list store --json | jq .accessKey")
@@ -146,12 +156,15 @@ def from_the_last_release():
     assert writes(steps, "reports/own") == (False, False)
 
 
-def more_for_the_last_release():
+def more_for_a_copied_user():
     store, steps = released_set_up()
     wanted = {("the job", action) for action in [*ACTIONS[:2], RAISE]}
     assert (found := through_gate(store, steps)) == wanted, found ^ wanted
     sh(GATE, "mc mb store/photos; mc admin policy attach store readwrite --user job")
-    more = Steps(sh(GATE, "fencegate init --add --name nightly http://store:9000/photos"), "copy of the job's rights")
+    add = "fencegate init --add --name nightly http://store:9000/photos"
+    assert "copy of the job's rights" in sh(GATE, f"! {add} 2>&1")
+    drop_the_copy()
+    more = Steps(sh(GATE, add))
     sh(GATE, f"{more.serve}\n{more.lines('')}")
     assert writes(steps, "photos") == (True, False)
     sh(GATE, "mc admin policy detach store readwrite --user job")
@@ -159,11 +172,11 @@ def more_for_the_last_release():
     assert ("the job", ("write", "own")) not in directly(store)
 
 
-def way_back_of_the_last_release():
+def way_back_of_a_copied_user():
     _, steps = released_set_up()
     sh(GATE, "\n".join(indented(sh(GATE, "fencegate lock-down --undo"))))
     assert writes(steps, "reports/own") == (True, True) and policies() == []
 
 
 if __name__ == "__main__":
-    main(only_judge, mistakes, from_the_last_release, more_for_the_last_release, way_back_of_the_last_release)
+    main(only_judge, mistakes, from_a_copied_user, more_for_a_copied_user, way_back_of_a_copied_user)

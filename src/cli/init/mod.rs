@@ -8,7 +8,6 @@
 mod adding;
 mod file;
 mod job_file;
-mod migration;
 mod owner;
 mod sandbox;
 mod trial;
@@ -21,7 +20,6 @@ use std::path::{Path, PathBuf};
 use ipnet::IpNet;
 
 use self::file::NewFiles;
-pub(super) use self::migration::migrate;
 use self::owner::SecretAccess;
 use self::unit::SystemdUnit;
 use super::error::{CliError, print, print_notice};

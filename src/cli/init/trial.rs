@@ -18,7 +18,6 @@ use crate::cli::process::{make_folder, start_logged, this_program, wait_for, wit
 use crate::cli::text::escape_controls;
 use crate::config::as_written;
 use crate::net::{NetStream, dial, send_request};
-use crate::report::is_copied_user;
 use crate::setup::draft::ConfigDraft;
 
 /// The settings of the trial's gate, and its addresses.
@@ -142,18 +141,6 @@ fn for_this_host(mut listener: Value, bind: SocketAddr) -> Value {
     for (map, key) in [("/tls", "client_ca_file"), ("/upstream/credentials", "allow")] {
         if let Some(map) = listener.pointer_mut(map).and_then(Value::as_object_mut) {
             map.remove(key);
-        }
-    }
-    // An earlier `fencegate lock-down` may have given the gate its own S3 user. Use the job's keys instead. The gate's
-    // user lacks the rights for a new bucket, and the next `fencegate lock-down` removes that user anyway.
-    let of_job = listener.pointer("/clients/0/s3").cloned().unwrap_or_default();
-    let has_secret = listener.pointer("/upstream/referer_file").is_some();
-    if let Some(own) = listener.pointer_mut("/upstream/credentials/s3")
-        && has_secret
-        && access_key(own).is_some_and(|key| is_copied_user(&key))
-    {
-        for key in ["access_key_file", "secret_key_file"] {
-            own[key] = of_job[key].clone();
         }
     }
     listener

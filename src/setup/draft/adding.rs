@@ -61,13 +61,6 @@ impl ConfigDraft {
         Ok(draft)
     }
 
-    /// Begins a draft that adds no job, and only changes the existing listeners.
-    pub fn of_file(existing: ExistingConfig, file: &Path) -> Result<ConfigDraft, NewDraftError> {
-        let mut draft = ConfigDraft::empty(file, InitOptions::default())?;
-        draft.existing = existing;
-        Ok(draft)
-    }
-
     /// Marks the names and ports of the existing file as taken, so that the draft chooses others.
     fn reserve_names(&mut self) {
         let ExistingConfig {

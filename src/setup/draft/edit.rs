@@ -1,5 +1,5 @@
-//! Edits the text of an existing YAML configuration, for `init --add` and `lock-down --migrate`. People have edited
-//! that file too, so all other lines stay as they are, with their comments.
+//! Edits the text of an existing YAML configuration, for `init --add`. People have edited that file too,
+//! so all other lines stay as they are, with their comments.
 //!
 //! A text edit can go wrong: YAML can write one value in many ways, and an alias can make an edit apply in a second
 //! place. So each edit can also be applied to the parsed values, and the caller checks that both results agree.
@@ -266,5 +266,30 @@ impl SpannedNode {
 
     fn value(&self, key: &str) -> Option<&SpannedNode> {
         Some(&self.entry(key)?[1])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ConfigEdit, EditKind, EditedList};
+
+    #[test]
+    fn a_new_key_fits_each_spelling_of_a_map() {
+        let edit = ConfigEdit {
+            list: EditedList::Upstream(0),
+            kind: EditKind::AddKey("file", "/a".into()),
+        };
+        for (before, after) in [
+            ("{ url: u } # ü\n", "{ file: \"/a\", url: u } # ü\n"),
+            (
+                "\n    # ü\n    url: u\n",
+                "\n    # ü\n    file: \"/a\"\n    url: u\n",
+            ),
+            ("\r\n     url: u\r\n", "\r\n     file: \"/a\"\r\n     url: u\r\n"),
+            ("{\n    url: u,\n  }", "{\n    file: \"/a\", url: u,\n  }"),
+        ] {
+            let whole = |upstream| format!("listeners:\n- name: lake\n  upstream: {upstream}");
+            assert_eq!(edit.apply_to_text(&whole(before)), Some(whole(after)));
+        }
     }
 }

@@ -80,16 +80,6 @@ pub(super) trait StoreDriver {
         options: &LockDownOptions,
     ) -> io::Result<LockDownStep>;
 
-    /// Adds the keys that a listener from an earlier version lacks for the present kind of lock-down.
-    async fn migrate(
-        &self,
-        _listener: &ExistingListener,
-        _url: &Endpoint,
-        _draft: &mut ConfigDraft,
-    ) -> io::Result<()> {
-        Ok(())
-    }
-
     /// The trial read of `init`: makes the same read directly, and through the gate behind `port`. The responses
     /// should tell this store from any other.
     async fn read_direct_and_via_gate(

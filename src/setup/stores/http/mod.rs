@@ -66,15 +66,6 @@ impl StoreDriver for HttpStore {
         }
     }
 
-    async fn migrate(
-        &self,
-        listener: &ExistingListener,
-        url: &Endpoint,
-        draft: &mut ConfigDraft,
-    ) -> io::Result<()> {
-        s3::lock_down::migrate(listener, url, draft).await
-    }
-
     async fn compare_rights(
         &self,
         target: &VerifyTarget,

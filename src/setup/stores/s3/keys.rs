@@ -7,8 +7,10 @@ use serde_json::Value;
 
 use crate::clients::aws::{RoleSource, S3Keys};
 use crate::endpoint::Endpoint;
+use crate::report::is_copied_user;
 use crate::setup::draft::existing::ExistingListener;
 use crate::setup::draft::{ConfigDraft, Yaml, absolute_path, yaml};
+use crate::setup::stores::drafting::read_secret_file;
 
 /// The paths of the files with an access key and its secret key.
 #[derive(Clone)]
@@ -36,6 +38,12 @@ pub(super) fn credentials(
         }
     };
     Ok(yaml! { s3: yaml! { region: &*keys.region, host: store.host() }.and(source) })
+}
+
+/// The gate's user at the store, if a lock-down has made it with a copy of the job's rights.
+pub(super) fn copied_user(listener: &ExistingListener) -> Option<String> {
+    let user = read_secret_file(&KeyFiles::of_gate(listener)?.access).ok()?;
+    is_copied_user(&user).then_some(user)
 }
 
 fn keys_of_role(role: RoleSource) -> io::Result<Yaml> {

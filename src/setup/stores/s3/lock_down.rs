@@ -17,7 +17,7 @@ use super::{S3Product, minio};
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::ExistingListener;
-use crate::setup::draft::{ConfigDraft, shell_quote};
+use crate::setup::draft::shell_quote;
 use crate::setup::stores::drafting::{grouped, read_secret_file};
 use crate::setup::stores::firewall::Firewall;
 use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions, format_network};
@@ -51,7 +51,7 @@ pub(in crate::setup::stores) async fn of_listener(
     Ok(LockDownStep::from(
         match (options.direction, listener.referer_file()) {
             (LockDownDirection::Close, None) if product.supports_referer_condition() => {
-                return Err(missing_secret_error(listener, options));
+                return Err(io::Error::other(MISSING_SECRET));
             }
             _ if product == S3Product::Minio && has_keys => return minio::step(listener, url, options),
             (LockDownDirection::Close, Some(file)) => {
@@ -63,19 +63,6 @@ pub(in crate::setup::stores) async fn of_listener(
             }
         },
     ))
-}
-
-/// Gives the listener a secret for `Referer`, if its store can demand one.
-pub(in crate::setup::stores) async fn migrate(
-    listener: &ExistingListener,
-    url: &Endpoint,
-    draft: &mut ConfigDraft,
-) -> io::Result<()> {
-    let may_need = listener.s3.is_object() && listener.referer_file().is_none() && !is_by_network(listener);
-    if may_need && S3Product::at(url, "").await?.supports_referer_condition() {
-        draft.add_referer_file(listener)?;
-    }
-    Ok(())
 }
 
 pub(super) fn is_by_network(listener: &ExistingListener) -> bool {
@@ -170,15 +157,9 @@ fn gate_user_removal_steps(listener: &ExistingListener) -> String {
     }
 }
 
-fn missing_secret_error(listener: &ExistingListener, options: &LockDownOptions) -> io::Error {
-    io::Error::other(format!(
-        "it has no upstream.referer_file, so the gate needs a copy of the job's rights, which no later change reaches. This \
-         adds the key, and prints the next step: fencegate lock-down -c {} --migrate {}\n\
-         If a firewall closes this store, write `lock_down: network` in the listener",
-        shell_quote(&options.file),
-        shell_quote(&listener.name)
-    ))
-}
-
+const MISSING_SECRET: &str = "it has no upstream.referer_file, so the gate needs a copy of the job's rights, which no later change reaches. \
+    Put the output of `openssl rand -hex 20` into a file that only the gate's user can read, name that file in \
+    upstream.referer_file, reload each gate, and run this again.\n\
+    If a firewall closes this store, write `lock_down: network` in the listener";
 const UNTESTED_AT_AMAZON_NOTE: &str = "\nThis policy is untried at Amazon, whose guide says that programmatic requests have no aws:Referer. If so, it denies the\n\
     gate's writes too, and verify fails. Then remove it, write `lock_down: network` in the listener, and run `fencegate lock-down`.";

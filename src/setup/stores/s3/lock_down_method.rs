@@ -4,7 +4,7 @@
 
 use std::io;
 
-use super::keys::KeyFiles;
+use super::keys::{KeyFiles, copied_user};
 use super::lock_down::{by_bucket_policy, by_own_user, by_secret, is_by_network};
 use super::own_signature::sts_of;
 use super::policy::PolicyResources;
@@ -12,7 +12,6 @@ use super::{S3Product, minio};
 use crate::base::lock_down::LockDown;
 use crate::clients::aws::S3Keys;
 use crate::clients::http::HttpStoreLogin;
-use crate::report::is_copied_user;
 use crate::setup::draft::ConfigDraft;
 use crate::setup::draft::existing::ExistingListener;
 use crate::setup::stores::drafting::{read_secret_file, source_address_for_store};
@@ -58,18 +57,19 @@ impl S3LockDownMethod {
         })
     }
 
-    /// The method of an existing listener. If an earlier version wrote the listener without a secret, this adds one.
+    /// The method of an existing listener. If the listener lacks a secret that its store could demand, this adds one.
     pub fn of_existing(
         draft: &mut ConfigDraft,
         listener: &ExistingListener,
         product: S3Product,
     ) -> io::Result<S3LockDownMethod> {
         let of_gate = KeyFiles::of_gate(listener);
-        if of_gate
-            .iter()
-            .any(|files| read_secret_file(&files.access).is_ok_and(|user| is_copied_user(&user)))
-        {
-            draft.steps.add_note("S3: until step 4, the gate has the rights that its first lock-down has copied. So step 3 may fail.");
+        if copied_user(listener).is_some() {
+            return Err(io::Error::other(format!(
+                "the gate's user at the listener {} has a copy of the job's rights, which lacks the new place. First \
+                 follow the steps of `fencegate lock-down`",
+                listener.name
+            )));
         }
         Ok(match listener.referer_file() {
             _ if draft.locks_down_network(is_by_network(listener)) => S3LockDownMethod::Network,

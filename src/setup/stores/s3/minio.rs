@@ -7,17 +7,14 @@
 //! was removed.
 
 use std::io;
-use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
 
 use super::S3Product;
-use super::keys::KeyFiles;
+use super::keys::{KeyFiles, copied_user};
 use super::policy::PolicyResources;
 use crate::base::{hex, percent};
 use crate::endpoint::Endpoint;
-use crate::report::is_copied_user;
-use crate::setup::draft::absolute_path;
 use crate::setup::draft::existing::ExistingListener;
 use crate::setup::stores::drafting::read_secret_file;
 use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions};
@@ -68,9 +65,13 @@ pub(super) fn step(
     let kept = kept.collect::<io::Result<Vec<_>>>()?;
     steps.push(call("remove_all_but", kept.iter().map(String::as_str)));
     for job in &jobs {
-        steps.extend(job.end_earlier_lock_down(options)?);
+        steps.extend(job.for_each_key("remove_earlier", options));
     }
     steps.push(call("echo", [completion_message(options.direction)]));
+    if options.direction == LockDownDirection::Close {
+        let hints = jobs.iter().filter_map(|job| job.copied_user_hint(&options.alias));
+        steps.extend(hints.map(|hint| call("echo", [&*hint])));
+    }
     // Without a secret, use a prefix that no policy has.
     let prefix = prefix(jobs[0].listener)?.unwrap_or("fencegate-none-".into());
     let variables = [
@@ -128,76 +129,14 @@ impl MinioJob<'_> {
         self.access_keys.iter().map(line).collect()
     }
 
-    /// The calls that remove a lock-down of version 0.8 or earlier. There the job's user lost all writes, and the
-    /// gate got a user with a copy of its rights. The old denial is removed before the gate takes over the job's
-    /// keys, so the job can write at every moment.
-    fn end_earlier_lock_down(&self, options: &LockDownOptions) -> io::Result<Vec<String>> {
-        let copy = self.copy_of_keys()?;
-        let is_closing = options.direction == LockDownDirection::Close;
-        let mut steps = Vec::new();
-        if is_closing && copy.as_ref().is_some_and(|copy| is_copied_user(&copy.user)) {
-            steps.push(call("reload_gate", [&*options.file]));
-        }
-        steps.extend(self.for_each_key("remove_earlier", options));
-        let Some(CopiedKeys {
-            user,
-            of_job,
-            of_gate,
-        }) = copy
-        else {
-            return Ok(steps);
-        };
-        for (target, link) in [(of_job.access, of_gate.access), (of_job.secret, of_gate.secret)] {
-            steps.push(call("link", [&*link_target(&target, &link)?, &*link]));
-        }
-        if is_copied_user(&user) && options.existing.may_have_several_gates() {
-            let advice = format!(
-                "Give the other gates the same files. Then: mc admin user remove {} {user}",
-                options.alias
-            );
-            steps.push(call("echo", [&*advice]));
-        } else if is_copied_user(&user) {
-            steps.push(call("remove_copy", [&*user]));
-        }
-        Ok(steps)
-    }
-
-    /// The key files that an earlier `init` has made for the gate. `None` if the gate reads the job's own files,
-    /// or if an operator has given it a user or a role.
-    fn copy_of_keys(&self) -> io::Result<Option<CopiedKeys>> {
-        let (Some(of_gate), Some(of_job)) = (
-            KeyFiles::of_gate(self.listener),
-            KeyFiles::of_clients(self.listener).next(),
-        ) else {
-            return Ok(None);
-        };
-        let user = read_secret_file(&of_gate.access)?;
-        let is_copy = is_copied_user(&user) || self.access_keys == [user.clone()];
-        Ok(
-            (is_copy && !of_gate.are_shared_with_client(self.listener)).then_some(CopiedKeys {
-                user,
-                of_job,
-                of_gate,
-            }),
-        )
-    }
-}
-
-/// The gate's own key files from an earlier `init`, and the job's files that are to replace them.
-struct CopiedKeys {
-    /// The access key in the gate's files.
-    user: String,
-    of_job: KeyFiles,
-    of_gate: KeyFiles,
-}
-
-/// The target for a symbolic link. Within one folder it is relative, so that it still works after the folder has
-/// moved.
-fn link_target(target: &str, link: &str) -> io::Result<String> {
-    let target = Path::new(target);
-    match target.file_name() {
-        Some(name) if target.parent() == Path::new(link).parent() => Ok(name.to_string_lossy().into()),
-        _ => absolute_path(target),
+    /// What is left to do if the gate's user has a copy of the job's rights. The script's policy needs no such user.
+    fn copied_user_hint(&self, alias: &str) -> Option<String> {
+        let user = copied_user(self.listener)?;
+        Some(format!(
+            "But the gate's user still has a copy of the job's rights. In the listener {}, name the job's own key files in \
+             upstream.credentials, and reload each gate. Then: mc admin user remove {alias} {user}",
+            self.listener.name
+        ))
     }
 }
 

@@ -38,7 +38,7 @@ deny() {
 
 # find_earlier KIND ACCESS_KEY PLACE...
 # Finds the denials of an earlier set-up for these places and the key's user. They would stop this gate too.
-# KIND is `all`, or `unconditional` for those of version 0.8 and before. It stops at any other denial for these places.
+# KIND is `all`, or `unconditional` for those that make no exception for a secret. It stops at any other denial for these places.
 find_earlier() {
     KIND=$1
     EARLIER=
@@ -93,29 +93,6 @@ remove_all_but() {
     for POLICY in $(values policy "$ALL" | grep "^$PREFIX"); do
         has "$(printf '%s\n' "$@")" "$POLICY" || remove "$POLICY"
     done
-}
-
-# Without the secret, the gate could not write with the job's keys.
-reload_gate() {
-    "${FENCEGATE:-fencegate}" reload -c "$1" || stop "the gate must run, and take $1"
-}
-
-# link JOBS_FILE GATES_FILE
-# From now on, the gate reads the job's key.
-link() {
-    ln -sf -- "$1" "$2" || stop "run this as the owner of the gate's folder"
-}
-
-# Removes a user that version 0.8 or before has made for the gate, and its copies of the job's policies.
-remove_copy() {
-    # The gate uses its new keys within three seconds.
-    sleep 3
-    admin user remove "$1"
-    ALL=$(ask policy list)
-    for COPY in $(values policy "$ALL" | grep -- "-$1\$"); do
-        remove "$COPY"
-    done
-    echo "Removed the user $1"
 }
 
 remove() {
