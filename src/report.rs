@@ -37,18 +37,16 @@ pub(crate) struct GateReport {
     /// Whether the gate could end the client's session at the store. It is only set if the query has asked for this.
     pub(crate) proof: Option<ProofStatus>,
     /// The kinds of the listener's `clients`. Empty if it checks no login.
-    #[serde(default)]
     pub(crate) logins: Vec<LoginKind>,
-    /// What a new holder of the write's resources waits for at this moment. Gates before version 0.8 don't send it.
-    #[serde(default)]
+    /// What a new holder of the write's resources waits for at this moment.
     pub(crate) wait: Option<ReportedWait>,
-    /// Set if the write's rule has `scope: transaction`. Gates before version 0.8 don't send it.
+    /// Set if the write's rule has `scope: transaction`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) per_transaction: Option<PerTransaction>,
-    /// The gate's user for S3 [has a copy of the job's rights](is_copied_user). Gates before version 0.9 don't send it.
+    /// The gate's user for S3 [has a copy of the job's rights](is_copied_user).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_copied_user: bool,
-    /// The HTTP requests that may count as writes despite their method. Gates before version 0.11 don't send them.
+    /// The HTTP requests that may count as writes despite their method.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) writing_reads: Vec<WritingRead>,
 }

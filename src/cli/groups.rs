@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use clap::Command;
 
-/// Each heading with its commands. `tests/released/facts.py` knows such a heading by its first word.
+/// Each heading with its commands.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Commands to run a job", &["hold", "status"]),
     (

@@ -67,7 +67,7 @@ enum StoreCommand {
         /// A new file, or `-` for standard output.
         #[arg(value_name = "FILE", default_value = "-")]
         to: PathBuf,
-        /// Leave out the id, the old names of a rename and the newest primaries, so that older versions can read the file.
+        /// Leave out the id, the old names of a rename and the newest primaries, so that another gate's marks can take the file in.
         #[arg(long)]
         without_memos: bool,
     },
@@ -193,8 +193,7 @@ fn locate(
 fn export(location: &LedgerLocation, to: &Path, without_metadata_lists: bool) -> Result<(), CliError> {
     let dump = location.read_existing()?;
     let mut metadata_lists = dump.metadata_lists;
-    // Keep only the id and the metadata that is in effect. Older versions can't read an export with metadata, and a
-    // gate writes the other lists anew at its next start.
+    // Keep only the id and the metadata that is in effect. A gate writes the other lists anew at its next start.
     metadata_lists.retain(|metadata_list, entries| {
         !without_metadata_lists
             && entries

@@ -23,7 +23,6 @@ pub(super) struct PresentedTokens {
     name: Option<String>,
     list: Option<String>,
     holder: String,
-    is_name_asked_for: bool,
 }
 
 /// One acquired lock, with its token.
@@ -36,7 +35,6 @@ pub(super) struct HeldLock {
 
 impl PresentedTokens {
     pub(super) fn new(locks: &[HeldLock], options: &HoldOptions) -> PresentedTokens {
-        let has_lock_name = options.locks.iter().any(|lock| lock.lock_name.is_some());
         let name_of = |lock: &HeldLock| lock.name.as_ref().map(|name| encoded(name.as_bytes()));
         let (token, name, list) = match locks {
             [one] => (one.token.to_string(), name_of(one), None),
@@ -47,7 +45,6 @@ impl PresentedTokens {
             }
         };
         PresentedTokens {
-            is_name_asked_for: list.is_some() || has_lock_name && name.is_some(),
             token,
             name,
             list,
@@ -62,7 +59,6 @@ impl PresentedTokens {
             name: lock.map(|name| encoded(name.as_bytes())),
             list: None,
             holder: holder(program),
-            is_name_asked_for: false,
         }
     }
 
@@ -107,12 +103,6 @@ impl PresentedTokens {
             .into_iter()
             .filter_map(|(keyword, value)| Some(format!("{keyword} {}", value?)));
         words.collect::<Vec<_>>().join(" ")
-    }
-
-    /// Whether the user has given `--lock-name` or several locks. In some protocols an older gate would refuse lock
-    /// names. There the names are sent only if this is true.
-    pub(super) fn is_name_asked_for(&self) -> bool {
-        self.is_name_asked_for
     }
 }
 

@@ -155,7 +155,7 @@ impl HolderTerm {
                 }
             },
             Some(own) if is(Reason::MalformedToken) && own.list().is_some() => {
-                ". Several locks need a gate of version 0.3.0 or newer, and rules with the format of each lock's tokens"
+                ". Several locks need rules with the format of each lock's tokens"
             }
             Some(_) | None => "",
         }

@@ -2,7 +2,6 @@
 //! for each *raise*, when a new holder's higher token replaced the old one. The command needs no running gate.
 
 mod event;
-mod legacy;
 mod line;
 mod timeline;
 
@@ -15,7 +14,6 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use self::event::{HistoryEvent, HistoryEventKind};
-use self::legacy::LegacyTranslator;
 use self::line::{LogLineError, LogTime, ParsedLogLine, format_time};
 use self::timeline::Timeline;
 use crate::base::time::WrittenTime;
@@ -88,7 +86,6 @@ struct ParsedLogFile {
     span: Option<(LogTime, LogTime)>,
     /// The number of lines that are damaged, or that fencegate did not write.
     skipped: u64,
-    translator: LegacyTranslator,
 }
 
 impl ParsedLogFile {
@@ -135,16 +132,9 @@ impl ParsedLogFile {
     }
 
     fn add(&mut self, text: &str, number: u64, resource: &str) {
-        let event = ParsedLogLine::parse(text).and_then(|mut line| {
+        let event = ParsedLogLine::parse(text).and_then(|line| {
             let (from, to) = self.span.unwrap_or((line.time, line.time));
             self.span = Some((from.min(line.time), to.max(line.time)));
-            if self.translator.translate(&mut line) {
-                self.events.push(HistoryEvent::new(
-                    line.time,
-                    HistoryEventKind::Gap,
-                    NO_RAISES.to_owned(),
-                ));
-            }
             HistoryEvent::of(&line, resource)
         });
         self.skipped += u64::from(event.is_err());
@@ -193,5 +183,4 @@ fn parse_time(text: &str) -> Result<LogTime, &'static str> {
 }
 
 const NO_TIME: &str = "write '2026-03-17 14:00' for local time, or 2026-03-17T14:00:00Z";
-const NO_RAISES: &str = "a build before 0.1.0 wrote these lines: it may not have logged raises";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];

@@ -69,11 +69,6 @@ pub(super) fn run(arguments: &TrafficArgs) -> Result<ExitCode, CliError> {
 /// The response, or an error that names its gate.
 fn error_for_gate_status(client: &AdminClient, response: AdminResponse) -> Result<AdminResponse, CliError> {
     let address = client.address();
-    if response.status == 404 && response.value["reason"] == "not-found" {
-        return Err(CliError::runtime(format!(
-            "the gate at {address} is too old for this command; upgrade it"
-        )));
-    }
     response.error_for_status().map_err(|mut error| {
         error.message.insert_str(0, &format!("{address}: "));
         error

@@ -266,8 +266,8 @@ fn more_writes(count: usize) -> String {
     }
 }
 
-pub(in crate::hold) const NO_GATE: &str = "the address is no gate, or one before version 0.7 that can't say what it fences; \
-    name the gate's listener (with TLS, if it has that) and not the store, see that its allow has this host, or upgrade the gate";
+pub(in crate::hold) const NO_GATE: &str = "the address is no gate; \
+    name the gate's listener (with TLS, if it has that) and not the store, and see that its allow has this host";
 const UNFENCED: &str = "the gate lets a write pass without a fence";
 const UNPROTECTED: &str = "--strict counts it as unprotected";
 const NO_EVIDENCE: &str = "--strict needs evidence";

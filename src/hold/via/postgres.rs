@@ -367,7 +367,6 @@ async fn log_in(
         effect: effect_of_login(&startup),
     });
     let presented = port.term.resolve_token().await?;
-    // Gates before version 0.3 refuse a login with other names that begin with `fencegate.`.
     let changes = login::changes((port, presented), TOKEN, "fencing.", &startup.settings());
     for name in &changes.removed {
         startup.remove(name);

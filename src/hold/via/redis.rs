@@ -278,5 +278,5 @@ fn buffered_bytes_max(requests: &CommandParser, received: &[u8]) -> usize {
     }
 }
 
-/// The longest wait for the gate's push message. A real store sends none, and neither does a gate before version 0.7.
+/// The longest wait for the gate's push message. A real store sends none.
 const PUSH_TIMEOUT: Duration = Duration::from_millis(500);

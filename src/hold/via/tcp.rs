@@ -89,11 +89,7 @@ impl RelayProtocol for TcpRelay<'_> {
     ) -> Result<(), BrokenSide> {
         let mut line = format!("FENCE {}", session.port.gate.resource());
         if let Some(presented) = self.presented {
-            line = format!("{line} {}", presented.token());
-            // Gates before version 0.3 refuse a longer line, and can't say why.
-            if presented.is_name_asked_for() {
-                line = format!("{line} {}", presented.labels());
-            }
+            line = format!("{line} {} {}", presented.token(), presented.labels());
         }
         bytes.received = (line + "\n").into_bytes();
         bytes.resolve_token_on_receive(&session.port.term);

@@ -114,8 +114,7 @@ async fn greet(
     let token = presented.map(|own| format!("{} {} ", own.token(), own.labels()));
     let line = format!("FENCE {} {}{to}\n", url.resource(), token.unwrap_or_default());
     gate.send(line.as_bytes()).await?;
-    let wrong =
-        "it has not answered as a gate of version 0.7 or newer does at a tcp listener with preface: true";
+    let wrong = "it has not answered as a gate does at a tcp listener with preface: true";
     if let Err(error) = gate.peek(1).await {
         return Err(io::Error::new(error.kind(), wrong));
     }

@@ -37,7 +37,7 @@ pub(super) enum LockTopology {
 pub(super) enum KeyLayout {
     /// A string. The Java library Redisson fails on such a key.
     Plain,
-    /// A hash, as Redisson has it. Gates up to version 0.6 can't read it, and libraries that use `GET` fail on it.
+    /// A hash, as Redisson has it. Libraries that use `GET` fail on it.
     Redisson,
 }
 

@@ -131,7 +131,7 @@ const TIMER_KEYS_COMMENT: &str = "
 # at_most: 1h     # ends a job that hangs. Choose well above your longest run
 ";
 const LEASE_KEY_COMMENT: &str = "
-# lease: true     # the job outlasts a restart of the lock's database. All its hosts need version 0.11 or newer
+# lease: true     # the job outlasts a restart of the lock's database
 ";
 const KEEP_LOCK: &str =
     "Keep the job's lock. The tokens of another lock service can't be compared with its marks.";

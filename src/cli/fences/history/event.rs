@@ -75,8 +75,6 @@ impl HistoryEvent {
             record::RAISED | record::SHUT_OUT => (HistoryEventKind::Raised, "drained_ms"),
             record::RESET => (HistoryEventKind::Reset, "peer"),
             record::REFUSED | record::REFUSED_AGAIN => (HistoryEventKind::Refused, "listener"),
-            // For HTTP and plain TCP, the first release named no listener here.
-            record::OBSERVED if line.get("listener").is_none() => (HistoryEventKind::WouldRefuse, "reason"),
             record::OBSERVED | record::OBSERVED_AGAIN => (HistoryEventKind::WouldRefuse, "listener"),
             record::RESPONSE_LOST => (HistoryEventKind::AnswerLost, "listener"),
             _ => return Ok(HistoryEvent::of_gate(line)),

@@ -18,7 +18,6 @@ pub(super) struct ParsedLogLine {
     pub(super) message: String,
     /// `None` if the fields can't be parsed.
     pub(super) fields: Option<BTreeMap<String, String>>,
-    pub(super) is_json: bool,
 }
 
 /// The reason why a line can't be used.
@@ -66,7 +65,6 @@ fn from_json(text: &str) -> Option<ParsedLogLine> {
         time: fields.remove("timestamp")?.parse().ok()?,
         message: fields.remove("message").unwrap_or_default(),
         fields: Some(fields),
-        is_json: true,
     })
 }
 
@@ -82,7 +80,6 @@ fn from_text(text: &str) -> Option<ParsedLogLine> {
         time: time.parse().ok()?,
         message: message.to_owned(),
         fields: fields(rest),
-        is_json: false,
     })
 }
 
@@ -93,8 +90,6 @@ fn fields(mut rest: &str) -> Option<BTreeMap<String, String>> {
         let (name, text) = rest.strip_prefix(' ')?.split_once('=')?;
         let (value, after) = match text.strip_prefix('"') {
             Some(quoted) => unquote(quoted)?,
-            // For plain TCP, the first release wrote this sentence without quotes, as the last field.
-            None if name == "detail" => (text.to_owned(), ""),
             None => {
                 let (word, after) = text.split_at(text.find(' ').unwrap_or(text.len()));
                 (word.to_owned(), after)
@@ -109,7 +104,7 @@ fn fields(mut rest: &str) -> Option<BTreeMap<String, String>> {
 }
 
 /// Undoes the escapes of `{:?}` up to the closing quote. Also returns the text after it.
-pub(super) fn unquote(text: &str) -> Option<(String, &str)> {
+fn unquote(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.chars();
     loop {

@@ -74,8 +74,7 @@ fn translate(listing: AddressListing, value: &[u8], port: &LocalPort, out: &mut 
     }
 }
 
-/// Checks that an address from a reply leads to a gate. A gate before version 0.4 passes on the addresses of the real
-/// servers, and a server would ignore the token.
+/// Checks that an address from a reply leads to a gate. A server would ignore the token.
 pub(super) async fn check_gate(gate: &mut opening::RelaySocket) -> io::Result<()> {
     gate.send(GATE_PROBE).await?;
     let reading = async {
@@ -87,8 +86,7 @@ pub(super) async fn check_gate(gate: &mut opening::RelaySocket) -> io::Result<()
     };
     let reply = timeout(PROBE_TIMEOUT, reading).await.map_err(io::Error::from)??;
     if !is_from_gate(&reply) {
-        let why = "a reply has named this address, but it is no listener of fencegate. Only a gate of version 0.4 or \
-                   later keeps clients of a cluster away from the servers";
+        let why = "a reply has named this address, but it is no listener of fencegate";
         return Err(io::Error::other(why));
     }
     // The gate has refused the whole connection.

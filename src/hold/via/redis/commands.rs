@@ -223,17 +223,10 @@ impl RedisCommandTracker {
 /// later writes.
 pub(super) fn token_commands(presented: &PresentedTokens) -> String {
     let token = presented.token();
-    // Gates before version 0.7 read `FENCE REPORT` as a malformed token, so the real token must be sent after it.
-    let mut commands = format!(
+    format!(
         "{SKIP}FENCE REPORT ON\r\n{ASK_FOR_OUTAGES}{SKIP}FENCE {token} {}\r\n",
         presented.labels()
-    );
-    // Gates before version 0.3 refuse the form with labels (the lock and the holder), and take this short one. Newer
-    // gates keep the labels, because the token is the same.
-    if presented.list().is_none() {
-        commands += &format!("{SKIP}FENCE {token}\r\n");
-    }
-    commands
+    )
 }
 
 fn kind(name: &str, words: usize) -> RedisCommandKind {

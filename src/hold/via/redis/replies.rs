@@ -187,7 +187,7 @@ impl RedisReplyTracker {
             _ if begins("-NOAUTH ") || begins("-WRONGPASS ") => {
                 (RequestOutcome::Intercepted(RequestFailure::login()), None)
             }
-            // Gates before version 0.10 refuse such a command with the error text of Redis.
+            // Such a command can't have succeeded, whichever side has sent the error.
             RedisCommandKind::Unreadable => {
                 let why = String::from_utf8_lossy(self.start.trim_ascii_end());
                 (

@@ -134,8 +134,8 @@ impl RedisAccount<'_> {
     ) -> String {
         let upstream = &listener.upstream;
         let authority = url.authority().unwrap_or_default();
-        // The script keeps the gate's password if it matches this pattern. A password from version 0.8 or earlier has
-        // no prefix, so it can't be told from an earlier password of the job. With several gates, such a password is
+        // The script keeps the gate's password if it matches this pattern. A password without the prefix
+        // can't be told from an earlier password of the job. With several gates, such a password is
         // kept all the same, because the other gates would not learn of a new one.
         let form_to_keep = match options.existing.may_have_several_gates() {
             true => "(fencegate-)?[0-9a-f]{40}",
