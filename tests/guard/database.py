@@ -39,7 +39,6 @@ class Servers(Site):
         """Starts the gate with this rule, or reloads it."""
         admin = f"127.0.0.1:{self.ports[ADMIN]}"
         (self.folder / "fence.yaml").write_text(f"""
-version: 1
 admin: {{ bind: "{admin}" }}
 listeners:
   - name: shop

@@ -179,7 +179,7 @@ fn certificates_of_an_upstream_count_as_for_curl() {
         let url = format!("https://localhost:{port}");
         let tls = format!("tls: {{ ca_file: {ca}.pem, cert_file: {own}.pem, key_file: {own}.key }}");
         let config = format!(
-            "version: 1\nstore: {{ path: marks }}\nlisteners:\n- name: a\n  bind: 127.0.0.1:{}\n  \
+            "store: {{ path: marks }}\nlisteners:\n- name: a\n  bind: 127.0.0.1:{}\n  \
              upstream: {{ url: '{url}', {tls} }}\n  rules: [{{ name: a, match: {{ path: /a }}, resource: a, token: {{ header: T }} }}]\n", free_port()
         );
         fs::write(files.path("fencegate.yaml"), config).unwrap();

@@ -272,7 +272,7 @@ fn locks_that_could_not_work_are_refused_with_their_place() {
             "listeners:\n  - name: l\n    bind: 127.0.0.1:1\n    upstream: { url: 'http://h' }\n    rules:";
         std::fs::write(
             &file,
-            format!("version: 1\nlocks: [{{ name: jobs, {keys} }}]\n{listener}{RULE}"),
+            format!("locks: [{{ name: jobs, {keys} }}]\n{listener}{RULE}"),
         )
         .unwrap();
         let output = Command::new(program())

@@ -14,7 +14,6 @@ from setting import DATA, PATIENCE
 HERE = "192.0.2.1"
 SERVERS = "198.51.100"
 CONFIG = f"""
-version: 1
 store: {{ kind: file, path: marks }}
 listeners:
   - name: web

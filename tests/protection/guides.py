@@ -71,13 +71,13 @@ def pools():
     os.environ.update(PYTHONPATH=f"{sys.argv[2]}/pools-python")
 
     guide = Guide("docs/pools.md")
-    sh(STORE, "cat > fence.yaml", guide.text("version: 2"))
+    sh(STORE, "cat > fence.yaml", guide.text("listeners:"))
     sh(STORE, f"{PSQL} shop", guide.text("CREATE USER gate").split("-- In MariaDB")[0])
     guide.run(STORE, "fencegate serve")
     guide.run(STORE, "fencegate guard")
     guide.run(STORE, "fencegate verify")
     guide.assert_all_used("sh", "sql", "yaml", "text")
-    assert (ROOT / "examples/fence.yaml").read_text().startswith(guide.text("version: 2"))
+    assert (ROOT / "examples/fence.yaml").read_text().startswith(guide.text("listeners:"))
     sh(STORE, f"fencegate guard postgres orders 'order/{{id}}' --remove | {PSQL} shop")
     with_three_users(ROOT / "examples/recipes")
 

@@ -59,7 +59,7 @@ fn what_has_no_step_gets_its_hint_and_hides_no_other_step() {
         "- {{ name: files, bind: ':1', upstream: {{ url: 'http://127.0.0.1:{}' }}, {RULES} }}",
         store.port
     );
-    let file = |more: &str| format!("version: 1\nlisteners:\n{files}\n{more}");
+    let file = |more: &str| format!("listeners:\n{files}\n{more}");
     let down = format!(
         "- {{ name: down, bind: ':2', upstream: {{ url: 'http://127.0.0.1:{}' }}, {RULES} }}",
         free_port()

@@ -29,7 +29,7 @@ def serve(file):
 def serve_listeners(listeners):
     sh(GATE, f"echo {PASSWORD} > password; cp password same-password; echo wrong > wrong")
     listeners = [{"name": f"l{at}", "bind": f"127.0.0.1:{7000 + at}", **keys} for at, keys in enumerate(listeners)]
-    (DATA / "gate/own.yaml").write_text(json.dumps({"version": 2, "store": {"kind": "memory"}, "listeners": listeners}))
+    (DATA / "gate/own.yaml").write_text(json.dumps({"store": {"kind": "memory"}, "listeners": listeners}))
     return serve("own.yaml")
 
 

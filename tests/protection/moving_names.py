@@ -60,7 +60,6 @@ class Gate:
 
     def __init__(self, protocol, upstream):
         (FOLDER / "fence.yaml").write_text(f"""
-version: 1
 store: {{ kind: file, path: marks }}
 listeners:
   - name: db

@@ -180,7 +180,7 @@ def writes(host, token=None):
 def configuration(admin, tls="", upstream="url: 'http://127.0.0.1:9000'"):
     rule = "{ name: all, match: { path: '/{*rest}' }, resource: files, token: { header: Fencing-Token } }"
     listener = f"{{ name: files, bind: '127.0.0.1:8443', upstream: {{ {upstream} }}, rules: [{rule}], {tls} }}"
-    return f"version: 2\nlisteners: [{listener}]\n{admin}\n"
+    return f"listeners: [{listener}]\n{admin}\n"
 
 
 def query(expression):

@@ -152,7 +152,7 @@ def identity(role, url):
 
 def configure(sources):
     rule = '{ name: all, match: { path: "/lake/{job}/{*key}" }, resource: "{job}", token: { header: Fencing-Token } }'
-    text = "version: 1\ndrain_delay: 0s\nlisteners:\n"
+    text = "drain_delay: 0s\nlisteners:\n"
     for port, (name, source) in enumerate(sources.items(), 8080):
         upstream = f"credentials: {{ s3: {{ {source} }} }} }}, {LOGIN}" if source else "}"
         begin = f'name: {name}, bind: "{GATE.address}:{port}", s3: {{ domains: [gate] }}, rules: [{rule}]'

@@ -63,7 +63,7 @@ fn identity(url: &str) -> String {
 fn with_file(words: &str, listener: &str, source: &str) -> ProgramOutput {
     let folder = tempfile::tempdir().unwrap();
     let text = format!(
-        "version: 1\nlisteners:\n  - {{ name: lake, bind: 127.0.0.1:8080, s3: {{}}, unmatched: {{ writes: pass }}, {listener}\n      \
+        "listeners:\n  - {{ name: lake, bind: 127.0.0.1:8080, s3: {{}}, unmatched: {{ writes: pass }}, {listener}\n      \
          upstream: {{ url: http://127.0.0.1:1, credentials: {{ s3: {{ {source} }} }} }} }}\n"
     );
     std::fs::write(folder.path().join("gate.yaml"), text).unwrap();

@@ -166,7 +166,7 @@ def resources(urls):
 
 def released_file(*listeners, locks=None):
     """The rules that 0.7.0 and 0.8.0 write. Each listener is a list of folders."""
-    whole = {"version": 1, "store": {"kind": "file", "path": f"{DATA}/gate/fence.marks"}, "locks": [], "listeners": []}
+    whole = {"store": {"kind": "file", "path": f"{DATA}/gate/fence.marks"}, "locks": [], "listeners": []}
     for at, folders in enumerate(listeners):
         name, rules = ["files", "files_2"][at], []
         for end, folder in zip(["", "_2"], folders, strict=False):

@@ -40,18 +40,17 @@ fn each_spelling_of_a_file_keeps_all_its_text() {
         .replace(", bind", "\n  bind")
         .replace(", upstream", "\n# aside\n\n  upstream");
     let lines = lines.replace(", rules", " # ü\n  rules");
-    let plain =
-        format!("version: 1\n# ü\nlisteners:\n- {lines}\n  # tls: {{}}\n\n# Last.\nlog: {{ level: info }}\n");
+    let plain = format!("# ü\nlisteners:\n- {lines}\n  # tls: {{}}\n\n# Last.\nlog: {{ level: info }}\n");
     for before in [
         plain.replace('\n', "\r\n"),
         format!("\u{feff}{plain}"),
         format!("---\n{plain}...\n"),
         plain.replace("- name", "- # first\n  name"),
         format!("version: 1\nlisteners:\n      - {{ {one_line} }}"),
-        format!("  version: 1\n  listeners: [ # ü\n    {{ {one_line} }}, # ]\n  ]\n"),
-        format!("{{\"version\": 1, \"listeners\": [{{ {one_line} }}]}}"),
+        format!("  version: 2\n  listeners: [ # ü\n    {{ {one_line} }}, # ]\n  ]\n"),
+        format!("{{\"listeners\": [{{ {one_line} }}]}}"),
         format!(
-            "version: 1\nlocks: [{{ name: store-1, lock: a, resource: a }}]\nlisteners:\n  - &one {{ {one_line} }}\n"
+            "locks: [{{ name: store-1, lock: a, resource: a }}]\nlisteners:\n  - &one {{ {one_line} }}\n"
         ),
         plain.clone(),
     ] {
@@ -87,15 +86,9 @@ fn a_file_that_can_not_take_the_job_stays_as_it_is() {
         "/a/{one}/{two}' }, resource: '{one}/{two}'",
     );
     for (before, hint) in [
-        (
-            format!("version: 1\n<<: {{ listeners: [{{ {listener} }}] }}"),
-            "plain lists",
-        ),
-        (
-            format!("version: 1\nlisteners: [{{ {any_name} }}]"),
-            "could share a mark",
-        ),
-        ("version: 1\nlisteners: 7".into(), "fence.yaml:2"),
+        (format!("<<: {{ listeners: [{{ {listener} }}] }}"), "plain lists"),
+        (format!("listeners: [{{ {any_name} }}]"), "could share a mark"),
+        ("listeners: 7".into(), "fence.yaml:1"),
     ] {
         let (output, after) = add(&job, &before, store.port);
         assert!(output.assert_failure().err.contains(hint), "{output:?}");
@@ -115,7 +108,7 @@ fn the_file_keeps_its_mode_and_its_link() {
     fs::write(&file, "").unwrap();
     fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
     symlink(&file, &link).unwrap();
-    let before = format!("version: 1\nlisteners: [{{ {} }}]", LISTENER);
+    let before = format!("listeners: [{{ {} }}]", LISTENER);
     add(&job, &before, store.port).0.assert_success();
     assert!(link.is_symlink() && fs::read_to_string(&file).unwrap().contains("lock: second"));
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o640);

@@ -12,7 +12,7 @@ fn lock_down(job: &Job, server: &str, keys: &str, gate: &str) -> String {
         "HTTP/1.1 403 Forbidden\r\nServer: {server}\r\nContent-Length: 0\r\n\r\n"
     ));
     let file = format!(
-        "version: 1\nlisteners:\n- {{ name: files, bind: ':1', upstream: {{ url: 'http://127.0.0.1:{}' }}, {keys} }}",
+        "listeners:\n- {{ name: files, bind: ':1', upstream: {{ url: 'http://127.0.0.1:{}' }}, {keys} }}",
         store.port
     );
     fs::write(job.locks.folder.path().join("fence.yaml"), file).unwrap();

@@ -113,8 +113,7 @@ def certificates():
     assert "certificate" in sh(JOB1, f"! {steps.hold.split('--via')[0].replace('--strict --exact', '')} --try -- true 2>&1")
 
 
-RELEASED = """version: 1
-store: { kind: file, path: "./fence.marks" }   # the highest tokens: never delete or restore it
+RELEASED = """store: { kind: file, path: "./fence.marks" }   # the highest tokens: never delete or restore it
 listeners:
   - name: postgres
     bind: "192.0.2.12:5433"

@@ -157,8 +157,7 @@ fn gate_config(folder: &Path, bind: SocketAddr, admin: SocketAddr, store: Socket
     // A JSON string is a YAML string, whatever is in the path.
     let marks = serde_json::Value::from(folder.join("marks").display().to_string());
     format!(
-        r#"version: 2
-store: {{ kind: file, path: {marks} }}
+        r#"store: {{ kind: file, path: {marks} }}
 admin: {{ bind: "{admin}" }}
 listeners:
   - name: accounts

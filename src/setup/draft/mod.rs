@@ -327,7 +327,6 @@ impl ConfigDraft {
     pub fn configuration(&self) -> String {
         let store = yaml! { kind: "file", path: self.marks_folder(), id: self.marks_id.clone() };
         let whole = yaml! {
-            version: "2",
             store: store.commented("the highest tokens: never delete or restore it"),
             log: self.options.is_for_unit.then(|| yaml! { file: UNIT_LOG }),
             admin: self.admin.clone(),

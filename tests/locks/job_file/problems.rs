@@ -118,7 +118,7 @@ fn the_command_never_gets_the_direct_value_of_a_variable_that_hold_sets() {
 #[test]
 fn what_is_no_job_s_file_is_told_so_by_each_verb() {
     let folder = Folder::with("# nothing\n")
-        .and("fence.yaml", "version: 2\nlisteners: []\n")
+        .and("fence.yaml", "listeners: []\n")
         .and("script", "#!/bin/sh\n./job s3cret\n");
     for (verb, code) in [("hold", 125), ("verify", 2)] {
         for (file, words) in [

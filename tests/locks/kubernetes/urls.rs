@@ -58,7 +58,7 @@ fn check_needs_no_credentials_and_refuses_names_that_no_lease_has() {
     ] {
         let file = home.path().join("fencegate.yaml");
         let config = format!(
-            "version: 1\nlocks: [{{ name: a, url: '{url}', lock: '{lock}', resource: 'share/{{share}}' }}]\nlisteners:\n\
+            "locks: [{{ name: a, url: '{url}', lock: '{lock}', resource: 'share/{{share}}' }}]\nlisteners:\n\
              - {{ name: a, bind: '127.0.0.1:8080', upstream: {{ url: 'http://127.0.0.1:9' }}, rules: [{{ name: a, \
              match: {{ path: '/{{share}}' }}, resource: 'share/{{share}}', token: {{ header: Fencing-Token }} }}] }}\n"
         );

@@ -155,20 +155,20 @@ COMPARED += [
     ("an EVALSHA that Redis doesn't know repeats nothing", "redis", 76, f"{LOST_SCRIPT}; script EVALSHA 50 a/#2".replace("50", "70")),
 ]
 
-# With version 2, a gate of these protocols only closes the connection in an outage.
+# A gate of these protocols only closes the connection in an outage.
 CLOSING = "redis mysql"
 COMPARED += [
-    ("outage: a write is lost", CLOSING, 76, f"VERSION_2; {FIRST}; KILL_STORE; {SECOND}; SAYS the gate"),
-    ("outage: an answer is lost", CLOSING, 76, f"VERSION_2; {FIRST}; FREEZE_STORE; &write a/#2; KILL_STORE; SAYS the gate"),
-    ("outage: another name", "redis", ONLY_EXACT, f"VERSION_2; KILL_STORE; {FIRST}; START_STORE; {SECOND}"),
-    ("outage: another name", "mysql", 0, f"VERSION_2; KILL_STORE; connect; write a/try; START_STORE; {SECOND}"),
-    ("outage: a pipelined login waits", "redis", 0, f"VERSION_2; KILL_STORE; connect; greet; START_STORE; {READ}"),
+    ("outage: a write is lost", CLOSING, 76, f"{FIRST}; KILL_STORE; {SECOND}; SAYS the gate"),
+    ("outage: an answer is lost", CLOSING, 76, f"{FIRST}; FREEZE_STORE; &write a/#2; KILL_STORE; SAYS the gate"),
+    ("outage: another name", "redis", ONLY_EXACT, f"KILL_STORE; {FIRST}; START_STORE; {SECOND}"),
+    ("outage: another name", "mysql", 0, f"KILL_STORE; connect; write a/try; START_STORE; {SECOND}"),
+    ("outage: a pipelined login waits", "redis", 0, f"KILL_STORE; connect; greet; START_STORE; {READ}"),
 ]
 for protocol in CLOSING.split():
     check, write = COMMANDS[protocol]
     COMPARED += [
-        ("outage: a health check waits", protocol, 0, f"VERSION_2; KILL_STORE; {check}; START_STORE; {check}; {READ}"),
-        ("outage: only the check waits", protocol, 76, f"VERSION_2; KILL_STORE; {write}; {check}; START_STORE; {check}"),
+        ("outage: a health check waits", protocol, 0, f"KILL_STORE; {check}; START_STORE; {check}; {READ}"),
+        ("outage: only the check waits", protocol, 76, f"KILL_STORE; {write}; {check}; START_STORE; {check}"),
     ]
 for protocol in ALL.split():
     # The client of HTTP connects only for its request.

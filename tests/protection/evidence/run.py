@@ -29,7 +29,7 @@ JOB = Path(__file__).resolve().with_name("job.py")
 PROTOCOL = sys.argv[1]
 FENCEGATE = str(Path(sys.argv[3]).resolve())
 WAYS = {"via": "--via=STORE", "catch": f"--catch=127.0.0.1:{STORE_PORT}"}
-BEFORE_JOBS = ["LENIENT", "TWO_GATES", "FOLLOW", "VERSION_2"]
+BEFORE_JOBS = ["LENIENT", "TWO_GATES", "FOLLOW"]
 
 
 class Job:
@@ -65,7 +65,6 @@ class Scene:
     def play(self, number, steps):
         """Returns the ended jobs."""
         self.listener = servers.listener(PROTOCOL)
-        self.version = 2 if "VERSION_2" in steps else 1
         self.start_gate()
         self.start_jobs(number, steps)
         for step in steps:
@@ -123,7 +122,7 @@ class Scene:
 
     def serve(self, listener, port=GATE_PORT):
         listener = listener | {"bind": f"127.0.0.1:{port}"}
-        config = {"version": self.version, "store": {"kind": "file", "path": "marks"}, "shutdown_timeout": "10s", "listeners": [listener]}
+        config = {"store": {"kind": "file", "path": "marks"}, "shutdown_timeout": "10s", "listeners": [listener]}
         Path("gate.yaml").write_text(json.dumps(config))
         self.gate = Server(f"{FENCEGATE} serve -c gate.yaml", lambda: socket.create_connection(("127.0.0.1", port)))
 
