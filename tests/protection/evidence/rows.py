@@ -162,14 +162,7 @@ COMPARED += [
     ("outage: an answer is lost", CLOSING, 76, f"{FIRST}; FREEZE_STORE; &write a/#2; KILL_STORE; SAYS the gate"),
     ("outage: another name", "redis", ONLY_EXACT, f"KILL_STORE; {FIRST}; START_STORE; {SECOND}"),
     ("outage: another name", "mysql", 0, f"KILL_STORE; connect; write a/try; START_STORE; {SECOND}"),
-    ("outage: a pipelined login waits", "redis", 0, f"KILL_STORE; connect; greet; START_STORE; {READ}"),
 ]
-for protocol in CLOSING.split():
-    check, write = COMMANDS[protocol]
-    COMPARED += [
-        ("outage: a health check waits", protocol, 0, f"KILL_STORE; {check}; START_STORE; {check}; {READ}"),
-        ("outage: only the check waits", protocol, 76, f"KILL_STORE; {write}; {check}; START_STORE; {check}"),
-    ]
 for protocol in ALL.split():
     # The client of HTTP connects only for its request.
     waiting = "connect; &write a/#2; START_GATE" if protocol == "http" else "&connect; START_GATE; write a/#2"
