@@ -5,6 +5,7 @@ mod lease;
 mod mysql;
 mod poolers;
 mod postgres;
+mod same_reading;
 mod waiting;
 
 use std::io::{BufRead, BufReader, Read, Write};
