@@ -202,13 +202,24 @@ fn is_example(text: &str) -> bool {
     EXAMPLE_DIGESTS.contains(&&*hex(digest(&SHA256, text.as_bytes()).as_ref()))
 }
 
-/// The SHA-256 of each text that `packaging/fencegate.yaml` has had in a release.
-const EXAMPLE_DIGESTS: [&str; 2] = [
+/// The SHA-256 of each text that `packaging/fencegate.yaml` has had in a release. An upgrade of the package leaves the
+/// installed text as it is.
+const EXAMPLE_DIGESTS: [&str; 3] = [
     "d587ee59a6047042c2d4e28c21ae60ddc3df144dec6c63ca70f5290f930c2e0d",
     "51063570d006f53e5e719b46c32c73b17f91a637a715ceeeaed8042c94226fd6",
+    "ffc3eff52dec0b4dcce5f6665b7df7ffcd401508a23d48850ca3ab413c143224",
 ];
 const FOLDER_MODE: u32 = 0o750;
 const NOT_ROOT: &str = "init --service writes to /etc/fencegate, so it needs root. Run it in root's shell, or with `sudo -E`, \
     which passes on the variables with the job's passwords";
 const NO_USER: &str = "this machine has no user fencegate. Install the Debian package, or follow the steps at the top of \
     packaging/fencegate.service. Then run this again";
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn init_knows_the_example_of_the_package() {
+        let example = include_str!("../../../packaging/fencegate.yaml");
+        assert!(super::is_example(example), "add its SHA-256 to EXAMPLE_DIGESTS");
+    }
+}
