@@ -187,16 +187,22 @@ def check(text):
     return sh(GATE, "fencegate check -c fence.yaml 2>&1")
 
 
+def refusal(text):
+    FILE.write_text(text)
+    return sh(GATE, "! fencegate check -c fence.yaml 2>&1")
+
+
 def released():
     start_nginx()
     for listeners in [[["{folder}"]], [["items", "alias"]], [["items"], ["alias"]]]:
         whole = released_file(*listeners)
         items, alias = (f"http://{whole['listeners'][at]['bind']}" for at in (0, -1))
-        assert WARNING in check(json.dumps({key: value for key, value in whole.items() if key != "locks"}))
-        [cure] = re.findall(r'`resource: (".*?")`', check(json.dumps(whole)))
+        assert WARNING in refusal(json.dumps({key: value for key, value in whole.items() if key != "locks"}))
+        [cure] = re.findall(r'`resource: (".*?")`', refusal(json.dumps(whole)))
+        # With the other cure, the resources keep their names. So this gate makes the marks that the file has had.
+        assert "warning" not in check(json.dumps(whole).replace('"move', '"move_or_copy'))
         with serving():
             assert passes(34, alias, put("/alias/a")) and passes(33, items, put("/items/a"))
-            assert "warning" not in check(json.dumps(whole).replace('"move', '"move_or_copy')) + sh(GATE, "fencegate reload 2>&1")
             del whole["locks"][1:]
             assert "warning" not in (said := check(re.sub(r'"files(_2)?/.*?"', cure, json.dumps(whole)))), said
             sh(GATE, "fencegate reload")

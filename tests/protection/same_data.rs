@@ -23,6 +23,6 @@ fn a_database_or_redis_has_one_fence_at_all_its_addresses() {
 }
 
 #[test]
-fn check_warns_of_a_released_file_that_splits_a_store_and_its_hint_keeps_the_marks() {
+fn a_file_that_splits_a_store_is_refused_and_the_cure_keeps_the_marks() {
     on_several_hosts("same_data.py", "released");
 }
