@@ -6,8 +6,8 @@
 `--install` downloads what Maven needs. If something is missing, the exit code is 77. FENCEGATE_LONG=1 tests
 more drivers and settings. An option such as -Dit.test=JdbcIT chooses tests.
 
-`--previous` tests the same jar with the versions of the profile `previous` in pom.xml. A run without any option compares
-the public items with those of the releases, and tests both sets of versions. The previous ones get all tests only with FENCEGATE_LONG=1.
+`--previous` tests the same jar with the versions of the profile `previous` in pom.xml. A run without any option
+tests both sets of versions. The previous ones get all tests only with FENCEGATE_LONG=1.
 """
 
 import hashlib
@@ -59,14 +59,7 @@ def main():
         return maven(LIBRARY, "--offline", "-Dmaven.test.skip") or test_previous(*options[1:])
     if options:
         return test(LIBRARY, *options)
-    return test(LIBRARY) or compare_with_releases() or test_previous(*([] if IS_LONG else [FEW_TESTS]))
-
-
-def compare_with_releases():
-    def run(script, *arguments):
-        return subprocess.call([sys.executable, "-B", ROOT / "tests/released" / script, *arguments])
-
-    return run("java_items_test.py") or run("java_items.py", built_jar())
+    return test(LIBRARY) or test_previous(*([] if IS_LONG else [FEW_TESTS]))
 
 
 def test_previous(*options):

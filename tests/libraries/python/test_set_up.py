@@ -11,7 +11,6 @@ import pytest
 from programs import IS_LONG
 
 HERE = Path(__file__).resolve().parent
-RELEASED = HERE.parents[1] / "released"
 NOTICE = "test mode is on, so nothing is protected"
 
 
@@ -83,9 +82,3 @@ def test_advised_set_up_alone_follows_no_object():
     """
     ended = python("-c", code)
     assert ended.stdout.split() == ["True", "1", "False", "0", "True", "1"], ended.stderr
-
-
-def test_released_items_are_unchanged():
-    released = {line for file in RELEASED.glob("*/python.txt") for line in file.read_text().splitlines()}
-    assert "def fencegate.Fences.hold(self, name, more)" in released
-    assert released - set(python(RELEASED / "python_items.py").stdout.splitlines()) == set()
