@@ -65,8 +65,7 @@ jobs:
           - { suite: chaos-10min }
           - { suite: chaos-batches }
           - { suite: fuzz-30s-each, setup: --fuzz }
-          - { suite: beside-0.6.0 }
-          - { suite: beside-0.8.0 }
+          - { suite: last-release }
           - { suite: ignored, setup: --long, go: true }
           - { suite: lake, setup: --lake }
           - { suite: services }

@@ -33,24 +33,17 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.unwrap().path()).collect()
 }
 
-/// The releases that the tests run beside. `.ci/long-suites` has a suite for each.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Release {
-    V0_6,
-    V0_8,
-}
+/// The last release. `.ci/long-suites` builds its program.
+const LAST_VERSION: &str = "0.11.0";
 
-/// The program that `FENCEGATE_OLD` names, and its release. Without that variable, the test is skipped.
-pub fn older_program() -> Option<(PathBuf, Release)> {
+/// The program of the last release, which `FENCEGATE_OLD` names. Without that variable, the test is skipped.
+pub fn older_program() -> Option<PathBuf> {
     let Some(program) = std::env::var_os("FENCEGATE_OLD") else {
-        super::skip("FENCEGATE_OLD doesn't name the program of 0.6.0 or 0.8.0");
+        super::skip("FENCEGATE_OLD doesn't name the program of the last release");
         return None;
     };
     let version = run(Command::new(&program).arg("--version")).out;
-    let release = match version.split_whitespace().nth(1) {
-        Some("0.6.0") => Release::V0_6,
-        Some("0.8.0") => Release::V0_8,
-        _ => panic!("FENCEGATE_OLD must name 0.6.0 or 0.8.0, but its version is {version:?}"),
-    };
-    Some((program.into(), release))
+    let number = version.split_whitespace().nth(1);
+    assert_eq!(number, Some(LAST_VERSION), "FENCEGATE_OLD names {version}");
+    Some(program.into())
 }

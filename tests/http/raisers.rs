@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::all_active::{CALM, PREFIX, admin, count, group, insist, setup, start};
+use super::all_active::{CALM, PREFIX, admin, count, group, setup, start};
 use super::standby::wait_active;
 use crate::harness::etcd::{Etcd, wait_for};
 use crate::harness::gate::{Ask, Gate, RULE, Setup, Stub, api, put, rule_with, start_with, wait_until};
@@ -135,7 +135,7 @@ fn a_mark_that_comes_back_without_a_raiser_names_nobody() {
     one.send(write_of("job-a", 10)).assert_ok();
     assert_names(&two, 1, "job-a", one.pid());
     assert_eq!(one.stop(), Some(0));
-    // What a released gate leaves after a reset, and a raise to the same token.
+    // What a gate before 0.11.0 leaves after a reset, and a raise to the same token.
     let released = r#"{"format":1,"token":"10","token_format":"integer","raised_at_ms":1}"#;
     etcd.control().put(&format!("{PREFIX}mark/{RESOURCE}"), released);
     two.send(put(TARGET, 10)).assert_ok();
@@ -188,8 +188,8 @@ fn a_gate_with_a_folder_names_the_raiser_until_it_stops_or_resets() {
 }
 
 #[test]
-fn this_and_the_last_release_raise_in_turns_and_no_earlier_raiser_is_named() {
-    let Some((program, _)) = older_program() else {
+fn this_and_the_last_release_raise_in_turns_and_name_the_same_raiser() {
+    let Some(program) = older_program() else {
         return;
     };
     let (_etcd, stub, [new]) = group(|setup| setup);
@@ -198,14 +198,12 @@ fn this_and_the_last_release_raise_in_turns_and_no_earlier_raiser_is_named() {
         ..new.setup.clone()
     };
     let old = start(setup, &stub);
-    new.send(write_of("job-a", 10)).assert_ok();
-    old.send(put(TARGET, 9)).assert_status(412, "stale-token");
-    old.send(put(TARGET, 10)).assert_ok();
-    insist(&old, TARGET, 11).assert_ok();
-    assert_names_nobody(&new, 1);
-    old.send(put(TARGET, 11)).assert_ok();
-    new.send(write_of("job-b", 12)).assert_ok();
-    old.send(put(TARGET, 11)).assert_status(412, "stale-token");
+    for (token, origin, other) in [(10, &new, &old), (11, &old, &new), (12, &new, &old)] {
+        let holder = format!("job-{token}");
+        origin.send(write_of(&holder, token)).assert_ok();
+        other.send(put(TARGET, token)).assert_ok();
+        assert_names(other, token - 1, &holder, origin.pid());
+    }
     reset(&old, 12);
     assert_names_nobody(&new, 2);
 }

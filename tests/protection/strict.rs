@@ -9,7 +9,7 @@ use crate::harness::gate::sessions::{database, tcp};
 use crate::harness::gate::{RULE, Setup, rule_with};
 use crate::harness::locks::{Service, postgres_program};
 use crate::harness::redis;
-use crate::harness::released::{Release, older_program};
+use crate::harness::released::older_program;
 
 const PUT: &str = "curl -sf -o /dev/null -X PUT -d a $STORE/a";
 const PORT: &str = "PORT=${STORE##*:}; PORT=${PORT%%/*}";
@@ -241,8 +241,8 @@ fn a_job_without_a_way_to_a_gate_is_told() {
 }
 
 #[test]
-fn a_gate_of_the_last_release_serves_the_job_and_is_enough_for_strict_unless_it_is_0_6() {
-    let Some((old, release)) = older_program() else {
+fn a_gate_of_the_last_release_serves_the_job_and_is_enough_for_strict() {
+    let Some(old) = older_program() else {
         return;
     };
     let job = Job::new();
@@ -252,21 +252,11 @@ fn a_gate_of_the_last_release_serves_the_job_and_is_enough_for_strict_unless_it_
             ..case.setup.clone()
         }
         .start(case.port);
-        if release == Release::V0_8 {
-            for flag in ["", "--strict"] {
-                assert_eq!(
-                    case.hold(&job, gate.port, flag).assert_success().err,
-                    "",
-                    "{}",
-                    case.url
-                );
-            }
-            assert!(!crate::harness::gate::fences(&gate).is_empty(), "{}", case.url);
-            continue;
+        for flag in ["", "--strict"] {
+            let output = case.hold(&job, gate.port, flag);
+            assert_eq!(output.assert_success().err, "", "{}", case.url);
         }
-        assert_says(&case.hold(&job, gate.port, "--strict"), 125, "upgrade the gate");
-        assert!(crate::harness::gate::fences(&gate).is_empty(), "{}", case.url);
-        assert_says(&case.hold(&job, gate.port, ""), 0, "upgrade the gate");
+        assert!(!crate::harness::gate::fences(&gate).is_empty(), "{}", case.url);
     }
 }
 

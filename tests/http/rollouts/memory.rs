@@ -155,7 +155,7 @@ fn names_that_can_not_be_saved_give_a_warning_and_are_saved_later() {
 
 #[test]
 fn the_last_release_runs_on_a_store_with_metadata_lists_and_leaves_them() {
-    let Some((older, _)) = older_program() else { return };
+    let Some(older) = older_program() else { return };
     let stage = Stage::new();
     for setup in [
         Setup::default(),

@@ -2,11 +2,9 @@
 
 use std::process::Command;
 
-use serde_json::Value;
-
 use super::{Stage, assert_says, name, renamed, wait_for_standby};
 use crate::harness::gate::{Conn, Gate, RULE, Reply, Setup, ask, program, put, start_with, wait_until};
-use crate::harness::released::{Release, older_program};
+use crate::harness::released::older_program;
 use crate::http::standby::wait_active;
 
 const S3: &str = "s3: { domains: [store.test] }";
@@ -126,26 +124,8 @@ fn the_query_field_of_a_second_path_is_compared_and_kept() {
 }
 
 #[test]
-fn a_declaration_in_the_form_of_0_6_0_gives_a_warning() {
-    let stage = Stage::new();
-    let (first, control) = (stage.ready(RULE), stage.etcd.control());
-    let id = || super::get(&first, "/api/v1/gates")["gates"][0]["id"].clone();
-    wait_until("the list of gates", || id().is_string());
-    let key = format!("/test/about:{}", id().as_str().unwrap());
-    first.send(put("/a/k", 34)).assert_ok();
-    let mut about: Value = serde_json::from_str(&control.get(&key).unwrap()).unwrap();
-    let mut rules: Value = serde_json::from_str(about["rules"].as_str().unwrap()).unwrap();
-    rules["states"][0][0].as_object_mut().unwrap().remove("reading");
-    about["rules"] = rules.to_string().into();
-    control.put(&key, &about.to_string());
-    let second = start(&stage, S3);
-    wait_active(&second);
-    second.wait_for_log("doesn't publish its s3");
-}
-
-#[test]
 fn a_rename_goes_through_gates_of_this_and_the_last_release() {
-    let Some((program, release)) = older_program() else {
+    let Some(program) = older_program() else {
         return;
     };
     let stage = Stage::new();
@@ -157,17 +137,11 @@ fn a_rename_goes_through_gates_of_this_and_the_last_release() {
     }
     .start(stage.stub.port);
     wait_active(&old);
-    match release {
-        Release::V0_6 => new.wait_for_log("doesn't publish its s3"),
-        Release::V0_8 => {
-            // Only the old gate is active now, so the third gate must have read its s3.
-            new.stop();
-            wait_for_standby(&start(&stage, ""), &[&name(&old), "s3 differs"]);
-            assert!(!new.log().contains("doesn't publish its s3"));
-            new.start();
-            wait_active(&new);
-        }
-    }
+    // Only the old gate is active now, so the third gate must have read its s3.
+    new.stop();
+    wait_for_standby(&start(&stage, ""), &[&name(&old), "s3 differs"]);
+    new.start();
+    wait_active(&new);
     put_in_host(&old, 34).assert_ok();
     new.setup.rules = renamed();
     new.reload();

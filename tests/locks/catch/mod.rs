@@ -15,7 +15,7 @@ use crate::harness::gate::{Gate, program, rule_with, wait_until};
 use crate::harness::ports::free_port;
 use crate::harness::processes::{is_stopped, send_signal};
 use crate::harness::programs::with_clients;
-use crate::harness::released::{Release, older_program};
+use crate::harness::released::older_program;
 
 /// `hold` with a shell script as its job, in which `job WAY PORT` runs `job.py`.
 fn hold(token: u64, catch: &str, script: &str) -> Command {
@@ -348,8 +348,8 @@ fn a_claim_waits_for_older_sessions_before_the_job_starts() {
 }
 
 #[test]
-fn the_gate_of_the_last_release_takes_a_caught_session_unless_it_is_0_6() {
-    let Some((older, release)) = older_program() else {
+fn the_gate_of_the_last_release_takes_a_caught_session() {
+    let Some(older) = older_program() else {
         return;
     };
     let node = echo();
@@ -359,16 +359,8 @@ fn the_gate_of_the_last_release_takes_a_caught_session_unless_it_is_0_6() {
     gate.start();
     let catch = format!("127.0.0.1:{}=tcp://127.0.0.1:{}/r", node.port, gate.port);
     let script = format!("job plain {} || true", node.port);
-    match release {
-        Release::V0_6 => {
-            assert_ends(run(&mut hold(1, &catch, &script)), 76, "version 0.7");
-            assert!(node.came().is_empty());
-        }
-        Release::V0_8 => {
-            assert_eq!(run(&mut hold(2, &catch, &script)), (0, String::new()));
-            node.wait_for(0, b"plain");
-            assert_ends(run(&mut hold(1, &catch, &script)), 76, "stale-token");
-            assert_eq!(node.came().len(), 1);
-        }
-    }
+    assert_eq!(run(&mut hold(2, &catch, &script)), (0, String::new()));
+    node.wait_for(0, b"plain");
+    assert_ends(run(&mut hold(1, &catch, &script)), 76, "stale-token");
+    assert_eq!(node.came().len(), 1);
 }
