@@ -2,6 +2,7 @@
 //! so that older versions can still read it. `tests/stores/released/FORMAT` has files that a version with
 //! this format has written.
 
+mod beside_the_marks;
 mod snapshots;
 
 use std::collections::BTreeMap;
