@@ -288,7 +288,7 @@ fn read_sources() -> Vec<Source> {
             let path = path.strip_prefix(&root).expect("it was found there");
             Source {
                 path: path.display().to_string(),
-                code: released::without_re_export(&code_of(&text)),
+                code: code_of(&text),
             }
         })
         .collect();
