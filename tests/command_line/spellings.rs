@@ -318,10 +318,10 @@ fn a_merge_adds_keys_and_own_and_earlier_ones_win() {
 fn a_wrong_merge_is_told_at_the_line_that_has_to_change() {
     for (rule, line, words) in [
         ("{ <<: [*wrong, *nested] }", 5, "listeners[0].rules[0].mode"),
-        ("{ <<: *nested, \"<<\": *a }", 21, "unknown key"),
-        ("{ <<: *nested, <<: *a }", 21, "<<: [*a, *b]"),
-        ("{ <<: [*nested, a] }", 21, "merges maps only"),
-        ("{ <<: *nested, name: a, name: b }", 21, "is here twice"),
+        ("{ <<: *nested, \"<<\": *a }", 20, "unknown key"),
+        ("{ <<: *nested, <<: *a }", 20, "<<: [*a, *b]"),
+        ("{ <<: [*nested, a] }", 20, "merges maps only"),
+        ("{ <<: *nested, name: a, name: b }", 20, "is here twice"),
     ] {
         let said = parse(&with_rule(rule)).unwrap_err();
         assert!(

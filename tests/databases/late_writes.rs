@@ -331,7 +331,9 @@ fn instance(db: &Database, endpoint: &str) -> Setup {
     let store = format!("{{ kind: etcd, endpoints: [{endpoint:?}], prefix: /test/, owner_ttl: 4s }}");
     Setup {
         store,
-        ..db.setup("").settle_after("1s").upstream("proof: false")
+        ..db.setup("drain_timeout: 15s")
+            .settle_after("1s")
+            .upstream("proof: false")
     }
 }
 

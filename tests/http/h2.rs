@@ -1113,6 +1113,8 @@ fn a_client_that_answers_nothing_does_not_hold_up_a_stop() {
     let fields = [head("PUT", "/users/1"), vec![("x-stub-hold", "held")]].concat();
     client.headers(3, &fields, true);
     stub.wait(|state| state.arrived.len() == 2);
+    gate.begin_patient_stop();
+    // This ends only the wait for the holder.
     gate.signal(libc::SIGTERM);
     while client.read().unwrap().unwrap().kind != frames::GOAWAY {}
     stub.release("held");

@@ -106,6 +106,7 @@ fn a_new_holder_cuts_the_upload_that_a_stop_waits_for() {
     assert_that_others_go_on(&gate);
     gate.send(put("/orders/1", 6)).assert_ok();
     upload.reply().assert_status(412, "stale-token");
+    drop(upload);
     assert_eq!(gate.wait().code(), Some(0));
 }
 

@@ -724,7 +724,7 @@ fn an_expired_certificate_is_a_warning() {
     });
     let (code, printed) = check(&pki, &format!("    {}\n", pki.listener("expired")), PLAIN);
     assert!(
-        code == Some(0) && printed.contains("5:") && printed.contains("has expired"),
+        code == Some(0) && printed.contains("yaml:4:") && printed.contains("has expired"),
         "{printed}"
     );
 }

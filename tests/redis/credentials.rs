@@ -99,10 +99,15 @@ fn with_a_wrong_password_nothing_runs_until_the_file_changes() {
 #[test]
 fn a_server_that_repeats_the_password_is_not_quoted() {
     let (_secrets, _server, gate) = start(setup(RULES), &["rename-command AUTH \"\""]);
-    let reply = Client::of(gate.port).ask("GET a");
+    // A client gets the cause of an outage only if it asks, as `hold` does.
+    let mut client = Client::of(gate.port);
+    client.send_all(&["FENCE REPORT OUTAGES", "GET a"]);
+    let mut replies = Vec::new();
+    client.read_to_end(&mut replies);
+    let replies = String::from_utf8(replies).unwrap();
     assert!(
-        reply.contains("refuses AUTH") && !reply.contains("hush"),
-        "{reply}"
+        replies.contains("refuses AUTH") && !replies.contains("hush"),
+        "{replies}"
     );
     gate.wait_for_log("can't log in");
     assert_hidden(&gate, "hush");

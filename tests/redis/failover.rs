@@ -109,10 +109,8 @@ fn killed_primary_is_replaced_and_a_lone_sentinel_does_not_lead_back() {
     gate.start();
     wait_for_upstream(&gate, "no-primary", None, "too few Sentinels");
     assert_has_primary(&gate, false);
-    assert_contains(
-        &Client::of(gate.port).ask("GET orders:2"),
-        &["-FENCED", "primary"],
-    );
+    assert_eq!(Client::of(gate.port).ask("GET orders:2"), "END");
+    gate.wait_for_log("no server is known to be the primary");
 }
 
 #[test]
@@ -194,13 +192,16 @@ fn sentinels_have_their_own_login_and_tls_and_the_role_is_verified() {
     gate.reload();
     wait_for_upstream(&gate, "no-primary", None, "No such master");
 
-    // A client that was refused meanwhile goes on under the next URL.
-    let mut waiting = Client::of(gate.port);
-    assert_contains(&waiting.ask("GET free:1"), &["-FENCED", "primary"]);
+    assert_eq!(Client::of(gate.port).ask("GET free:1"), "END");
+    gate.wait_for_log("no server is known to be the primary");
+
+    // A client that has connected meanwhile goes on under the next URL.
+    let mut waiting = Client::holder(&gate, 1);
     assert_eq!(server.client().ask("REPLICAOF NO ONE"), "+OK");
     gate.setup.url = url.into();
     gate.reload();
-    wait_until("a reply", || waiting.ask("GET free:1") == "nil");
+    wait_for_upstream(&gate, "primary", Some(server.port), "");
+    assert_eq!(waiting.ask("GET free:1"), "nil");
 }
 
 #[test]

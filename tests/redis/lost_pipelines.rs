@@ -66,13 +66,24 @@ fn assert_new_write_is_last(server: &Server, setup: Setup, pipeline: &[u8]) {
     let mut place = String::new();
     while !place.starts_with(':') {
         place = new.ask("RPUSH orders:1 new");
-        assert!(
-            place.starts_with(':') || place.starts_with("-FENCED draining"),
-            "{place}"
-        );
+        if place == "END" {
+            // `drain_timeout` has ended the wait for the lost session.
+            gate.wait_for_log("draining");
+            new = Client::holder(&gate, 34);
+        } else {
+            assert!(
+                place.starts_with(':') || place.starts_with("-FENCED draining"),
+                "{place}"
+            );
+        }
     }
     until(|| server.client().ask("LLEN done") == ":1");
     assert_eq!(place, server.client().ask("LLEN orders:1"), "late writes");
+    assert_eq!(
+        server.client().ask("LREM orders:1 0 new"),
+        ":1",
+        "a refused write has landed"
+    );
 }
 
 /// The server reads 16 KiB at once, so the size of the argument decides how many scripts it runs in one go.

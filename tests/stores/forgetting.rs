@@ -150,7 +150,7 @@ fn a_floor_outlives_a_crash_its_key_and_its_rule_and_changes_the_format() {
             (&found["format"], &found["mark_count"]),
             (&json!(format), &json!(0))
         );
-        gate.setup.rules = "\n      - { name: other, match: { path: /x }, resource: bucket/a, token: { header: Fencing-Token, format: integer } }\
+        gate.setup.rules = "\n      - { name: other, match: { path: /x }, resource: bucket/a, token: { header: Fencing-Token, format: integer }, drain_timeout: 15s }\
             \n      - { name: pairs, match: { path: /y }, resource: bucket/b, token: { header: Fencing-Token, format: pair } }\n".into();
         gate.start();
         wait_until_active(&gate);

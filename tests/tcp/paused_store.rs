@@ -15,7 +15,8 @@ use crate::harness::backends::Namespace;
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::sessions::{BY_TLV, Backend, Manners, assert_reset, session, tcp, wait_for_metric};
 use crate::harness::gate::{
-    Gate, OK, Pki, RawBackend, Setup, TIMEOUT, ask, pattern, put, read_head, read_rest, wait_until,
+    Gate, OK, Pki, RULE, RawBackend, Setup, TIMEOUT, ask, pattern, put, read_head, read_rest, rule_with,
+    wait_until,
 };
 use crate::harness::redis::{self, Client, Server, written};
 
@@ -264,8 +265,10 @@ fn stopped_owner_leaves_no_committed_byte_in_its_kernel() {
         }
         sender.send(len).unwrap();
     });
-    let (etcd, setup) = (Etcd::one(), Setup::default().settle_after("2s"));
-    let first = active(instance(&setup, &etcd, "3s", backend.port));
+    let rules = rule_with(RULE, "drain_timeout: 15s");
+    let (etcd, setup) = (Etcd::one(), Setup::rules(&rules).settle_after("2s"));
+    // The end of a process would empty its kernel's buffers.
+    let first = active(instance(&setup.clone().embedded(), &etcd, "3s", backend.port));
     let second = instance(&setup, &etcd, "3s", backend.port);
     let body_len = 3 * MEDIUM;
     let _old = put("/a/x", 1).body(bytes_of(body_len)).spawn(first.port);

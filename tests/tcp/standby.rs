@@ -20,6 +20,8 @@ const SETTLE: Duration = Duration::from_secs(3);
 fn with_etcd(setup: Setup, endpoints: &[String]) -> Setup {
     Setup {
         store: format!("{{ kind: etcd, endpoints: {endpoints:?}, prefix: /fencegate/test/, owner_ttl: 6s }}"),
+        // A new holder has to outwait the lease, the kill timer and `settle_after`.
+        rules: setup.rules.replace("drain_timeout: 10s", "drain_timeout: 15s"),
         ..setup
     }
     .settle_after(&format!("{SETTLE:?}"))

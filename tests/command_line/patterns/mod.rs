@@ -16,7 +16,7 @@ use fencegate::protocols::{self, http, redis};
 use fencegate::wire::http1::Header;
 
 /// The line of the first rule in a [`file`].
-const FIRST_RULE_LINE: usize = 10;
+const FIRST_RULE_LINE: usize = 9;
 
 /// A configuration with one listener. The rules are named `r0`, `r1`, …, and each has a line of its own. A rule
 /// without a resource denies. `keys` is one more line of the listener.

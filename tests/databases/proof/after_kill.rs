@@ -128,7 +128,7 @@ fn a_gate_that_starts_later_does_not_wait_again_for_a_killed_one() {
     let mut old = db.holder(&gate, 33);
     old.run(&insert(33));
     gate.start();
-    gate.wait_for_log("wait=5s");
+    gate.wait_for_log("wait=7s");
     wait_until("the settled gate", || has_settled(&etcd, "/p/about:"));
     let later = active(db.setup(""), db.port, &etcd, "10m");
     later.wait_for_log("wait=0ns");
