@@ -126,8 +126,14 @@ def drop_the_copy():
     """The steps of docs/upgrading.md."""
     sh(GATE, "umask 077; openssl rand -hex 20 > fence.referer")
     sh(GATE, r"sed -i 's/^    upstream:$/&\n      referer_file: fence.referer/' fence.yaml; fencegate reload -c fence.yaml")
-    [removal] = re.findall(r"mc admin user remove .*", sh(GATE, "fencegate lock-down --run s3"))
+    said = sh(GATE, "fencegate lock-down --run s3")
     assert "copy of the job's rights" in sh(GATE, "fencegate check -c fence.yaml 2>&1")
+    remove_the_user(said)
+
+
+def remove_the_user(said):
+    """Follows the last line that the lock-down's script has printed."""
+    [removal] = re.findall(r"mc admin user remove .*", said)
     sh(GATE, r"sed -i -E 's/fence.s3-(access|secret)/fence.s3-job-\1/' fence.yaml; fencegate reload -c fence.yaml")
     sh(GATE, removal)
     sh(GATE, f"mc admin policy list store | grep -e '-{removal.split()[-1]}' | xargs -n 1 mc admin policy remove store")
@@ -174,7 +180,9 @@ def more_for_a_copied_user():
 
 def way_back_of_a_copied_user():
     _, steps = released_set_up()
-    sh(GATE, "\n".join(indented(sh(GATE, "fencegate lock-down --undo"))))
+    said = sh(GATE, "\n".join(indented(sh(GATE, "fencegate lock-down --undo"))))
+    assert writes(steps, "reports/own") == (True, True)
+    remove_the_user(said)
     assert writes(steps, "reports/own") == (True, True) and policies() == []
 
 

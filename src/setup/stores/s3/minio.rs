@@ -68,10 +68,8 @@ pub(super) fn step(
         steps.extend(job.for_each_key("remove_earlier", options));
     }
     steps.push(call("echo", [completion_message(options.direction)]));
-    if options.direction == LockDownDirection::Close {
-        let hints = jobs.iter().filter_map(|job| job.copied_user_hint(&options.alias));
-        steps.extend(hints.map(|hint| call("echo", [&*hint])));
-    }
+    let hints = jobs.iter().filter_map(|job| job.copied_user_hint(&options.alias));
+    steps.extend(hints.map(|hint| call("echo", [&*hint])));
     // Without a secret, use a prefix that no policy has.
     let prefix = prefix(jobs[0].listener)?.unwrap_or("fencegate-none-".into());
     let variables = [
@@ -129,7 +127,7 @@ impl MinioJob<'_> {
         self.access_keys.iter().map(line).collect()
     }
 
-    /// What is left to do if the gate's user has a copy of the job's rights. The script's policy needs no such user.
+    /// What is left to do if the gate's user has a copy of the job's rights. Neither direction needs such a user.
     fn copied_user_hint(&self, alias: &str) -> Option<String> {
         let user = copied_user(self.listener)?;
         Some(format!(
