@@ -59,7 +59,7 @@ const NAMED_LOCK: (&str, &str) = (
     r#"hold --no-via --try --lock "$URL" --name job -- echo has-run"#,
     "has-run",
 );
-const STATUS: (&str, &str) = (r#"status --lock "$URL" --name job"#, "free");
+const STATUS: (&str, &str) = (r#"status --lock "$URL" --name job"#, "last run");
 const VIA: (&str, &str) = (
     r#"hold --lock 'exec:echo 1' --via "V=$URL" -- sh -c 'psql "$V" -c "SELECT 1 AS has_run"'"#,
     "(1 row)",
