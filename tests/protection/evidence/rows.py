@@ -57,7 +57,7 @@ COMPARED = [
     ("the gate dies in a write", ALL, 76, f"{FIRST}; FREEZE_GATE; &write a/#2; KILL_GATE"),
     ("the gate stays frozen", "tcp", 76, f"{FIRST}; FREEZE_GATE; post a/#2"),
     ("the gate stays frozen", "mysql", 76, f"{READ}; FREEZE_GATE; {COMMANDS['mysql'][1].replace(*WITH_TIMEOUT['mysql'])}"),
-    ("the cause is named", "mysql", 76, f"KILL_STORE; {FIRST}; SAYS upstream-unreachable"),
+    ("the cause is named", "mysql", 76, f"KILL_STORE; {FIRST}; SAYS its store is down"),
     ("the gate dies between two writes", ALL, 76, f"{FIRST}; KILL_GATE; write a/#2"),
     ("a lost write is repeated", ALL, 0, f"{FIRST}; FREEZE_GATE; &write a/#2; START_GATE; {SECOND}"),
     ("the gate dies before its first answer", ALL, 0, f"FREEZE_GATE; &connect; &write a/#1; START_GATE; {FIRST}"),
@@ -177,7 +177,7 @@ LOAD = "connect; begin; write a/#1; write a/#2"
 COMPARED += [
     ("exact: a stop rolls a load back", "postgres", ONLY_EXACT, f"{LOAD}; RESTART_GATE; connect; write a/#3"),
     ("exact: a stop cancels a statement", "postgres", ONLY_EXACT, f"connect; BLOCK send {BLOCKED}; RESTART_GATE; UNBLOCK; {SECOND}"),
-    ("exact: a stop ends psql after an answer", "postgres", ONLY_EXACT, f"BLOCK {SCRIPT}; STOP_GATE; UNBLOCK; RESTART_GATE; {SECOND}"),
+    ("exact: a stop lets psql finish", "postgres", 0, f"BLOCK {SCRIPT}; STOP_GATE; UNBLOCK; RESTART_GATE; {SECOND}"),
     ("exact: a part of a transaction is repeated", SQL, ONLY_EXACT, f"{LOAD}; START_GATE; commit; {FIRST}"),
     ("exact: all of it is repeated", TRANSACTIONS, 0, f"{LOAD}; RESTART_GATE; commit; {LOAD}; commit"),
     ("exact: two refusals, and one repetition", KEYED, 0, f"CRASH 50ms; {FIRST}; {FIRST}; START_GATE; {FIRST}"),
