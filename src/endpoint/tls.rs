@@ -3,9 +3,7 @@
 
 use std::path::PathBuf;
 
-use super::options::{UrlOptions, normalize};
-use super::tls_options::UrlTlsOptions;
-use super::{UrlError, UrlScheme};
+use super::options::normalize;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct DatabaseTls {
@@ -49,22 +47,6 @@ impl DatabaseTlsMode {
 }
 
 impl DatabaseTls {
-    /// What the options of a database's URL say about TLS. They must already have their defaults from variables and
-    /// files. The rules are those for the URL of a store.
-    pub(crate) fn of_options(scheme: &str, options: &UrlOptions) -> Result<DatabaseTls, UrlError> {
-        let tls = UrlTlsOptions::of_complete(&UrlScheme::read(scheme)?, options)?;
-        let checks = tls.mode != DatabaseTlsMode::Disable && tls.checks_certificate;
-        Ok(DatabaseTls {
-            mode: match tls.mode {
-                DatabaseTlsMode::Require if checks && tls.waives_name => DatabaseTlsMode::VerifyCa,
-                DatabaseTlsMode::Require if checks => DatabaseTlsMode::VerifyFull,
-                mode => mode,
-            },
-            ca_file: tls.ca.filter(|_| checks),
-            pair: tls.pair.filter(|_| tls.mode != DatabaseTlsMode::Disable),
-        })
-    }
-
     /// Whether a connection with TLS checks the server's certificate.
     pub(crate) fn checks_certificate(&self) -> bool {
         match self.mode {

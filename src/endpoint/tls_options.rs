@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::options::{UrlOption, UrlOptions, first, flag};
-use super::tls::DatabaseTlsMode;
+use super::tls::{DatabaseTls, DatabaseTlsMode};
 use super::{UrlError, UrlProtocol, UrlScheme};
 use crate::base::percent::decoded;
 
@@ -102,7 +102,7 @@ impl UrlTlsOptions {
     }
 
     /// Parses options for PostgreSQL or MySQL that already have their defaults.
-    pub(super) fn of_complete(scheme: &UrlScheme, all: &UrlOptions) -> Result<UrlTlsOptions, UrlError> {
+    fn of_complete(scheme: &UrlScheme, all: &UrlOptions) -> Result<UrlTlsOptions, UrlError> {
         let mut options = UrlTlsOptions::with(mode(scheme, all)?).with_files(scheme, all);
         options.waives_name = options.ca.is_some() && waives_name(all);
         if options.mode != DatabaseTlsMode::Disable {
@@ -168,6 +168,24 @@ impl UrlTlsOptions {
             .filter(|setting| !setting.is_named(FOLLOWED_OR_HARMLESS));
         self.unknown = unknown.map(|setting| setting.written_name.clone()).collect();
         self
+    }
+}
+
+impl DatabaseTls {
+    /// What the options of a database's URL say about TLS. They must already have their defaults from variables and
+    /// files. The rules are those for the URL of a store.
+    pub(crate) fn of_options(scheme: &str, options: &UrlOptions) -> Result<DatabaseTls, UrlError> {
+        let tls = UrlTlsOptions::of_complete(&UrlScheme::read(scheme)?, options)?;
+        let checks = tls.mode != DatabaseTlsMode::Disable && tls.checks_certificate;
+        Ok(DatabaseTls {
+            mode: match tls.mode {
+                DatabaseTlsMode::Require if checks && tls.waives_name => DatabaseTlsMode::VerifyCa,
+                DatabaseTlsMode::Require if checks => DatabaseTlsMode::VerifyFull,
+                mode => mode,
+            },
+            ca_file: tls.ca.filter(|_| checks),
+            pair: tls.pair.filter(|_| tls.mode != DatabaseTlsMode::Disable),
+        })
     }
 }
 
