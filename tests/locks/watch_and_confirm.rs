@@ -282,7 +282,7 @@ fn locks_that_could_not_work_are_refused_with_their_place() {
             .unwrap();
         let error = String::from_utf8(output.stderr).unwrap();
         assert!(
-            error.contains(expected) && error.contains(":2:") && !error.contains(":hid"),
+            error.contains(expected) && error.contains(":1:") && !error.contains(":hid"),
             "{error}"
         );
     }
