@@ -54,10 +54,6 @@ pub(crate) struct AllowedClient {
     account: ArcSwapOption<ClientSecrets>,
 }
 
-// The public `ConfigReader` contains an `AllowedClient`, and callers may rely on the reader being `RefUnwindSafe`. The
-// `ClientSecrets` are replaced in one atomic step, so a panic never leaves them half changed.
-impl std::panic::RefUnwindSafe for AllowedClient {}
-
 /// The files that hold a client's secret, for each kind of login.
 pub(super) enum LoginFiles {
     Password {

@@ -3,7 +3,6 @@
 //! Open connections keep working after a change of password. So an outdated password would show only at the next
 //! login, which may be in the middle of a failover.
 
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -18,10 +17,6 @@ pub(crate) enum OwnPassword {
     /// A password from a pipe, which can't be read a second time.
     Fixed(Secret),
 }
-
-// Public types contain an `OwnPassword`, and must keep these traits. A password is only ever replaced as a whole.
-impl UnwindSafe for OwnPassword {}
-impl RefUnwindSafe for OwnPassword {}
 
 impl OwnPassword {
     /// Watches the file that `key` names. `first` is the password that was already read from it.

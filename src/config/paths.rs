@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use super::reader::{ConfigItem, ConfigReader};
 use crate::base::home;
 
-/// Expands `~` in a path. If a file exists under the literal name, the path stays unchanged, because version 0.1.0
-/// used that file.
+/// Expands `~` in a path.
 ///
 /// # Errors
 /// The home folder is not known.
@@ -17,7 +16,7 @@ pub(crate) fn resolve_file_path(path: PathBuf, home: Option<&OsStr>) -> Result<P
     // A path of one component, such as `~name`, stays literal. Expanded, it would be a home folder, and not a file.
     let is_plain_name = path.components().count() == 1;
     match home::expand(&path, home) {
-        Some(expanded) if !is_plain_name && !path.exists() => expanded,
+        Some(expanded) if !is_plain_name => expanded,
         Some(_) | None => Ok(path),
     }
 }
@@ -45,10 +44,7 @@ pub(super) fn warning_about(path: &Path) -> Option<String> {
     let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let after_dollar = text.split_once('$').map_or("", |(_, after)| after);
     let name = after_dollar.split(|c| !is_name(c)).next().unwrap_or_default();
-    let hint = if text.contains('/') && home::expand(path, None).is_some() {
-        "that file exists, so the home folder is not used; move the file there, or write its whole path"
-            .into()
-    } else if let Some(bare) = text
+    let hint = if let Some(bare) = text
         .strip_prefix("file://")
         .or_else(|| text.strip_prefix("file:"))
     {

@@ -4,7 +4,6 @@
 //! configuration, whose files are no longer watched for changes.
 
 use std::any::Any;
-use std::panic::RefUnwindSafe;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -12,9 +11,6 @@ use parking_lot::Mutex;
 /// A set of shared values of any type. Each value lives only as long as some listener holds it.
 #[derive(Debug, Default)]
 pub(crate) struct SharedValues(Mutex<Vec<Weak<dyn Any + Send + Sync>>>);
-
-// The public `ConfigReader` contains this type, and was released as `RefUnwindSafe`. A panic leaves no partial entry.
-impl RefUnwindSafe for SharedValues {}
 
 impl SharedValues {
     /// Returns an existing value for which `fits` is true, or else adds the one that `make` returns.

@@ -7,7 +7,6 @@
 
 use std::net::IpAddr;
 use std::ops::Deref;
-use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -22,9 +21,9 @@ use crate::decide::rules::verdict::RequestClaims;
 use crate::marks::keeper::{FenceClaim, Keeper};
 use crate::observe::statement::RawStatement;
 
-/// The open sessions of one listener. They are a part of the public [`super::ListenerPhase`], which has to stay `UnwindSafe`.
+/// The open sessions of one listener.
 #[derive(Debug, Default)]
-pub(crate) struct SessionStates(AssertUnwindSafe<Mutex<Vec<Weak<SessionState>>>>);
+pub(crate) struct SessionStates(Mutex<Vec<Weak<SessionState>>>);
 
 /// A session's own reference to its state. The session has ended when this is dropped.
 #[derive(Debug)]

@@ -28,10 +28,6 @@ pub(crate) struct ListenerWarnings {
     kept: Mutex<Vec<ListenerWarning>>,
 }
 
-// The public `DecisionCounters` holds this type, and must stay `RefUnwindSafe`. A panic can't leave a partial warning
-// in `kept`.
-impl std::panic::RefUnwindSafe for ListenerWarnings {}
-
 /// One warning, with a request that has caused it.
 #[derive(Clone, Debug)]
 pub(crate) struct ListenerWarning {

@@ -158,9 +158,7 @@ impl RulesProposal {
         let theirs = &other.states[0];
         let warning = |mine: &DeclaredListener| {
             let its = counterpart(mine, own, theirs)?;
-            let Some((here, there)) = mine.reading.as_ref().zip(its.reading.as_ref()) else {
-                return Some(OLD_VERSION_WARNING.to_owned());
-            };
+            let (here, there) = (&mine.parsing, &its.parsing);
             let only_there = there.others.keys().filter(|key| !here.others.contains_key(*key));
             let others = here
                 .others
@@ -205,12 +203,10 @@ fn rename_warning(mine: &DeclaredListener, its: &DeclaredListener) -> Option<Str
 /// The digest of a list of rules, and the `s3.domains` of its listener.
 type RulesVersion = (String, Option<Vec<String>>);
 
-/// The present rules of a listener, followed by its earlier rules. `s3.domains` is included only if both `listener`
-/// and the compared listener `beside` have declared that key. Older versions of fencegate don't declare it.
-fn versions(listener: &DeclaredListener, beside: &DeclaredListener) -> Vec<RulesVersion> {
-    let reading = beside.reading.as_ref().and(listener.reading.as_ref());
+/// The present rules of a listener, followed by its earlier rules.
+fn versions(listener: &DeclaredListener) -> Vec<RulesVersion> {
     let digests = [&listener.rules].into_iter().chain(&listener.earlier).enumerate();
-    let domains = |at: usize| reading?.s3.get(at)?.clone();
+    let domains = |at: usize| listener.parsing.s3.get(at)?.clone();
     digests
         .map(|(at, digest)| (digest.clone(), domains(at)))
         .collect()
@@ -300,10 +296,10 @@ impl GateComparison<'_> {
 
     /// Whether the other gate's listener `its` keeps earlier names that this gate would lack at its start. A holder from
     /// before the rename is known only under those names. A starting gate normally reads them from etcd
-    /// (`naming_entries.rs`). But older versions don't save them there, and very large rules may not be saved either.
+    /// (`naming_entries.rs`). But very large rules may not be saved there.
     fn lacks_names_of(&self, mine: &DeclaredListener, its: &DeclaredListener) -> bool {
         let are_stored =
-            its.reading.is_some() && its.earlier.iter().all(|digest| self.list(its, digest).is_ok());
+            its.earlier.iter().all(|digest| self.list(its, digest).is_ok());
         !its.earlier.is_empty() && mine.earlier.is_empty() && !are_stored && !self.keeps_names_of(its, mine)
     }
 
@@ -335,8 +331,8 @@ impl GateComparison<'_> {
         (one, at): (&DeclaredListener, usize),
         other: &DeclaredListener,
     ) -> Result<RenameEffect, AgreementError> {
-        let after = &versions(one, other)[at];
-        let before = &versions(other, one)[0];
+        let after = &versions(one)[at];
+        let before = &versions(other)[0];
         if after == before {
             return Ok(RenameEffect::Same);
         }
@@ -381,8 +377,7 @@ impl GateComparison<'_> {
 /// make it impossible to change a lock one gate at a time.
 fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), AgreementError> {
     let entries = |listeners: &[DeclaredListener]| -> Vec<LockNames> {
-        let reading = listeners.first().and_then(|listener| listener.reading.as_ref());
-        let locks = reading.into_iter().flat_map(|reading| &reading.locks);
+        let locks = listeners.iter().take(1).flat_map(|listener| &listener.parsing.locks);
         locks
             .filter_map(|[resource, lock]| LockNames::parse(resource, lock).ok())
             .collect()
@@ -428,14 +423,10 @@ fn naming_conflict_error(
     AgreementError::OtherNames {
         its: its.name.clone(),
         mine: mine.name.clone(),
-        s3_differs: versions(mine, its)[0].1 != versions(its, mine)[0].1,
+        s3_differs: versions(mine)[0].1 != versions(its)[0].1,
         occasion,
     }
 }
-
-/// The warning about a gate whose declaration lacks the keys to compare.
-pub(super) const OLD_VERSION_WARNING: &str = "an active gate of version 0.6.0 or older doesn't publish its s3, paths and locks, so \
-    they can't be compared; keep them the same at all gates until it is upgraded";
 
 #[cfg(test)]
 mod tests;

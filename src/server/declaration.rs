@@ -40,8 +40,8 @@ pub(super) struct DeclaredListener {
     pub(super) rules: String,
     /// The digests of the earlier rules under whose resource names the listener also fences.
     pub(super) earlier: Vec<String>,
-    /// Versions up to 0.6.0 neither write nor read this field. No digest covers it, so all versions get equal digests.
-    pub(super) reading: Option<RequestParsing>,
+    #[serde(rename = "reading")]
+    pub(super) parsing: RequestParsing,
 }
 
 /// The keys outside of the rules that decide how a listener reads a request.
@@ -103,7 +103,7 @@ impl GateDeclaration {
         let declare = |(index, configured): (usize, &ConfiguredListener)| {
             let shown = &shown["listeners"][index];
             let all = RulesDescription::all_of(configured, shown);
-            let reading = RequestParsing {
+            let parsing = RequestParsing {
                 s3: all.iter().map(|description| description.s3.clone()).collect(),
                 locks: locks.clone(),
                 others: other_keys(configured, shown, &required),
@@ -120,7 +120,7 @@ impl GateDeclaration {
                 upstream: configured.listener.upstream.to_string(),
                 rules: digests.next().unwrap_or_default(),
                 earlier: digests.collect(),
-                reading: Some(reading),
+                parsing,
             }
         };
         let listeners = config.listeners.iter().enumerate().map(declare).collect();
@@ -225,7 +225,7 @@ fn other_keys(
         .collect();
     let forgetting =
         (!durations.is_empty()).then(|| ("forget_after", json!(digest_of(&json!(durations).to_string()))));
-    // Earlier versions don't know these keys, so they are declared only where they are in use.
+    // A key that is missing here has its default.
     let added = &configured.listener.added;
     let in_use = [
         added.keeps_slashes.then(|| ("encoded_slashes", json!("keep"))),
@@ -348,7 +348,7 @@ fn naming_keys(rule: &Value) -> Value {
     naming_keys
 }
 
-/// Removes the keys with default values, so that an older version can read the rule or fence if it uses no new key.
+/// Removes the keys with default values, so that a new key doesn't change the digests of saved rules.
 fn drop_defaults(keys: &mut Value) {
     let Value::Object(keys) = keys else { return };
     keys.retain(|key, value| {

@@ -218,10 +218,6 @@ impl NamingSync {
         loop {
             tokio::time::sleep(wait).await;
             let mut naming = Arc::clone(&naming).lock_owned().await;
-            naming
-                .rollout
-                .iter_mut()
-                .for_each(DeclarationPublisher::warn_of_older_gates);
             if naming.rollout.is_some() && next_search <= Instant::now() {
                 (naming, next_search) = run_blocking(naming, NamingSync::reload_spellings).await;
             }

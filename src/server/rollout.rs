@@ -12,10 +12,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::agreement::{AgreementOccasion, OLD_VERSION_WARNING, RulesProposal};
+use super::agreement::{AgreementOccasion, RulesProposal};
 use super::declaration::{GateDeclaration, digest_of};
 use crate::gate::GateConfig;
-use crate::marks::ledger::etcd::{EtcdAgent, GateStatusKind, RulesCheck};
+use crate::marks::ledger::etcd::{EtcdAgent, RulesCheck};
 use crate::server::admin::ReloadError;
 
 /// The state of this gate's declaration.
@@ -26,8 +26,6 @@ pub(super) struct DeclarationPublisher {
     running: GateDeclaration,
     /// False if the declaration in etcd may have more rules than `running`.
     is_declared: bool,
-    /// The active gates of older versions, which publish only their rules. The log has warned of them.
-    older: BTreeSet<String>,
 }
 
 /// A reload that the other gates agree with.
@@ -48,7 +46,6 @@ impl DeclarationPublisher {
             agent,
             running: GateDeclaration::of(config, shown),
             is_declared: false,
-            older: BTreeSet::new(),
         }
     }
 
@@ -62,21 +59,6 @@ impl DeclarationPublisher {
             WarningCollector::default(),
         );
         self.is_declared = self.agent.declare(self.running.text(), objection).is_ok();
-    }
-
-    /// Warns once of each active gate of an older version. This is a separate check, because the comparison of
-    /// declarations doesn't see such a gate if it starts after this one.
-    pub(super) fn warn_of_older_gates(&mut self) {
-        let members = self.agent.gates().into_iter().flatten();
-        let older = members.filter(|gate| {
-            gate.state == GateStatusKind::Active
-                && ["0.5.", "0.6."].iter().any(|old| gate.version.starts_with(old))
-        });
-        let older: BTreeSet<_> = older.map(|gate| gate.who).collect();
-        for gate in older.difference(&self.older) {
-            tracing::warn!(gate, "{OLD_VERSION_WARNING}");
-        }
-        self.older = older;
     }
 
     /// The first step of a reload. It waits for etcd, unless the names and the kinds of tokens stay as they are.

@@ -136,8 +136,8 @@ impl fmt::Display for GateRefusal {
     }
 }
 
-/// The reason with which a listener refuses a host that is not in its `allow`. It is not a [`Reason`], because a new
-/// variant would break the users of that public enum.
+/// The reason with which a listener refuses a host that is not in its `allow`. It is not a [`Reason`], because it
+/// refuses a connection before any request, so no rule counts it.
 pub(crate) const HOST_NOT_ALLOWED: &str = "host-not-allowed";
 
 const REASONS: [Reason; 19] = [

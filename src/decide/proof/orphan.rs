@@ -121,9 +121,6 @@ pub struct OrphanedSession {
     upstreams: Arc<Mutex<ProofUpstreams>>,
 }
 
-// The type was released with this trait. A panic can't corrupt the upstreams, which are only replaced as a whole.
-impl std::panic::UnwindSafe for OrphanedSession {}
-
 #[derive(Debug)]
 struct OrphanState {
     finding: Option<ProbeFinding>,

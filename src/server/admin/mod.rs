@@ -15,7 +15,6 @@ mod fences;
 pub(crate) mod floors;
 mod gates;
 mod guard;
-mod legacy_config;
 mod listeners;
 mod lock_services;
 mod operate;
@@ -322,11 +321,7 @@ fn accepted_format(headers: &HeaderMap) -> MetricsFormat {
 
 async fn config(State(admin): State<AdminState>) -> Result<Response, AdminProblem> {
     let effective = admin.effective.load_full();
-    blocking(move || {
-        let mut json = effective.json.clone();
-        legacy_config::add_legacy_fields(&mut json);
-        Json(json).into_response()
-    })
+    blocking(move || Json(&effective.json).into_response())
     .await
 }
 

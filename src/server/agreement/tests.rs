@@ -165,8 +165,10 @@ fn a_gate_with_both_names_agrees_with_either_but_not_with_a_third() {
     let text = declared(&both).text();
     assert!(objection(&old, &text).is_none(), "a start with the old names");
     assert!(objection(&new, &text).is_none(), "the memo has the old names");
-    let of_older_gate = text.replace("\"reading\"", "\"unknown\"");
-    assert!(objection(&new, &of_older_gate).unwrap().contains("earlier names"));
+    let mut without_lists = declared(&both);
+    without_lists.lists.remove(&without_lists.states[0][0].earlier[0]);
+    let objected = objection(&new, &without_lists.text());
+    assert!(objected.unwrap().contains("earlier names"));
     assert!(!agree(&both, &gate(&rules("third"))));
     assert!(!agree(&both, &reloaded(&old, &rules("third"))));
 }
