@@ -34,11 +34,15 @@ pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S
             one.warning_about_lent_address(),
             one.warning_about_any_account(),
             one.warning_about_split_server(&all[..=at]),
-            paths.warning(one.keys),
         ];
         for warning in warnings.into_iter().flatten() {
             let message = format!("listener {:?}: {warning}", one.listener.name);
             reader.warn(one.listener.places.at, message);
+        }
+        // A command that only looks at a gate must still be able to read the file that this gate runs on.
+        if let Some(problem) = paths.problem(one.keys).filter(|_| !reader.is_for_client) {
+            let message = format!("listener {:?}: {problem}", one.listener.name);
+            reader.problem(one.listener.places.at, message);
         }
     }
 }

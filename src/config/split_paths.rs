@@ -1,9 +1,9 @@
-//! Warns of unsafe rules that `fencegate init` generated in versions 0.7.0 and 0.8.0. These rules give each path of an
-//! HTTP store its own resource. If two paths reach the same data, a former lock holder's late write can land through
-//! one path after the new holder has written through the other.
+//! Refuses rules that give each path of an HTTP store its own resource, as `fencegate init` of 0.7.0 and 0.8.0 wrote
+//! them. If two paths reach the same data, a former lock holder's late write can land through one path after the new
+//! holder has written through the other.
 //!
 //! A configuration doesn't say which product its store is, so the check recognises these rules by their names. If the
-//! paths really are separate, the user silences the warning by renaming the rule `move`. That changes no resource.
+//! paths really are separate, the user says so by renaming the rule `move`. That changes no resource.
 
 use std::collections::{HashMap, HashSet};
 
@@ -28,7 +28,7 @@ impl<'c> SplitPathCheck<'c> {
         }
     }
 
-    pub(super) fn warning(&mut self, listener: &'c Json) -> Option<String> {
+    pub(super) fn problem(&mut self, listener: &'c Json) -> Option<String> {
         let (split, whole, locks) = resources_of_init(listener).find_map(|resource| {
             if let Some(whole) = resource.strip_suffix("/{folder}") {
                 return Some((resource, whole, "also under locks"));
@@ -39,7 +39,7 @@ impl<'c> SplitPathCheck<'c> {
         })?;
         Some(format!(
             "each path has its own resource, so a late write lands if two paths can reach the same data, as /_bulk and /items do \
-             in OpenSearch; if one lock guards them, write `resource: {whole:?}` in place of each {split:?}, {locks}. Then reload, \
+             in OpenSearch; if one lock guards them, write `resource: {whole:?}` in place of each {split:?}, {locks}. Then start or reload the gate, \
              and finish the rename as docs/operating.md says. If the paths are separate, as the folders of WebDAV are, only \
              change `move` to `move_or_copy` in the names of the rules"
         ))
@@ -47,7 +47,7 @@ impl<'c> SplitPathCheck<'c> {
 }
 
 /// The resources that `init` generated. This finds each folder that has both a rule `move` and a rule `job`, and takes
-/// the resources of all rules for that folder. So the warning stays if the user corrects only some of the rules.
+/// the resources of all rules for that folder. So the problem stays if the user corrects only some of the rules.
 fn resources_of_init(listener: &Json) -> impl Iterator<Item = &str> {
     let rules = || entries(&listener["rules"]);
     let folders = |name| -> HashSet<&str> {
