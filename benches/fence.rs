@@ -10,6 +10,7 @@ use fencegate::base::{Token, TokenFormat};
 use fencegate::decide::fence::{Claim, FenceTable, FenceTableBuilder, ResourceKey};
 use fencegate::decide::rules::MissingTokenPolicy;
 use fencegate::marks::keeper::{CurrentKeeper, FenceClaim, Keeper, LoadedMarks};
+use fencegate::marks::ledger::MetadataStore;
 use fencegate::marks::ledger::memory::MemoryLedger;
 use fencegate::observe::Metrics;
 
@@ -37,7 +38,7 @@ fn fast_way(c: &mut Criterion) {
             b.iter(|| {
                 let key = *next.next().expect("a cycle has no end");
                 let (entry, _) = table.get_unpinned(black_box(key)).expect("every key was loaded");
-                assert!(entry.door.admits(claim) && entry.door.commit(claim));
+                assert!(entry.door.admits(claim, None) && entry.door.commit(claim, None));
                 black_box(entry.door.settle())
             });
         });
@@ -53,7 +54,7 @@ fn refusal(c: &mut Criterion) {
         b.iter(|| {
             let key = *next.next().expect("a cycle has no end");
             let (entry, _) = table.get_unpinned(black_box(key)).expect("every key was loaded");
-            black_box(entry.door.admits(Claim::Token(Token(33))))
+            black_box(entry.door.admits(Claim::Token(Token(33)), None))
         });
     });
 }
@@ -76,12 +77,16 @@ fn threads(c: &mut Criterion) {
     let names = |thread: usize| (0..16).map(move |n| format!("bucket/{thread}-{n}"));
     let (mut marks, metrics) = (LoadedMarks::default(), Arc::new(Metrics::new()));
     (0..2).flat_map(names).for_each(|name| marks.load(&name, TOKEN));
-    let current = CurrentKeeper::new(Keeper::new(
-        marks,
-        Arc::new(MemoryLedger::new()),
-        Arc::clone(&metrics),
-        Duration::ZERO,
-    ));
+    let current = CurrentKeeper::new(
+        Keeper::new(
+            marks,
+            Arc::new(MemoryLedger::new()),
+            Arc::clone(&metrics),
+            Duration::ZERO,
+        ),
+        Arc::new(MetadataStore::in_memory()),
+        Default::default(),
+    );
     let decisions = metrics.decisions("listener", "rule", "enforce");
     let work = &|thread, requests| {
         for name in names(thread).collect::<Vec<_>>().iter().cycle().take(requests) {

@@ -1,25 +1,21 @@
 //! Measures how long it takes to judge a request: to find its rule, its resource and its token. The gate does
 //! this for every request. It also measures the readers of bodies, which only a rule with an id in the body needs.
 
-#[allow(dead_code, unused_imports, reason = "the gate uses more of it")]
-#[path = "../src/wire/body/mod.rs"]
-mod body;
-
 use std::hint::black_box;
 use std::io::Write;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, HttpVerdict, RuleScratch};
+use fencegate::decide::rules::verdict::Verdict;
+use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, RequestContent, RuleScratch};
 use fencegate::protocols;
 use fencegate::protocols::http::HttpSettings;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use httparse::Header;
 
-use self::body::{BodyFormat, BodySelector, LazyBody};
+use fencegate::wire::body::{BodyFormat, BodySelector, LazyBody};
 
 const CONFIG: &str = r#"
-version: 2
 store: { kind: memory }
 listeners:
   - name: store
@@ -87,14 +83,12 @@ fn judge(c: &mut Criterion) {
                 cert: None,
             },
         };
-        assert!(!matches!(
-            rules.judge(&request, &mut scratch),
-            HttpVerdict::Refused(_)
-        ));
+        rules.extract(&request, RequestContent::Unread, &mut scratch);
+        assert!(!matches!(scratch.claims.verdict(), Verdict::Refuse(_)));
         c.bench_function(&format!("judge/{name}"), |b| {
             b.iter(|| {
-                let judgement = rules.judge(black_box(&request), &mut scratch);
-                black_box(matches!(judgement, HttpVerdict::Fenced { .. }))
+                rules.extract(black_box(&request), RequestContent::Unread, &mut scratch);
+                black_box(scratch.claims.verdict())
             });
         });
     }

@@ -63,7 +63,6 @@ jobs:
           - { suite: outages }
           - { suite: bad-days-10min, setup: --peers }
           - { suite: chaos-10min }
-          - { suite: chaos-batches }
           - { suite: fuzz-30s-each, setup: --fuzz }
           - { suite: last-release }
           - { suite: ignored, setup: --long, go: true }

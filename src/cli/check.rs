@@ -44,11 +44,7 @@ pub(super) fn run(arguments: &CheckArgs) -> Result<(), CliError> {
         counted(config.listeners.len(), "listener"),
         counted(rules, "rule")
     ))?;
-    for one in config
-        .listeners
-        .iter()
-        .filter(|one| one.listener.added.only_observes)
-    {
+    for one in config.listeners.iter().filter(|one| one.listener.only_observes()) {
         let name = &one.listener.name;
         print(&format!(
             "note: the listener {name} only observes, so it protects nothing; see `fencegate traffic`"

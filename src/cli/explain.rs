@@ -55,20 +55,22 @@ pub(super) fn run(arguments: &ExplainArgs) -> Result<(), CliError> {
     if let Some(list) = &arguments.tokens {
         fields.push(format!("Fencing-Tokens: {list}"));
     }
+    let wrong = |message| CliError::usage(format!("fencegate: {message}"));
     let asked = ExplainQuery {
         words: arguments.words.clone(),
         resource: arguments.resource.clone(),
         token: arguments.token.clone(),
         fields,
+        body: arguments
+            .body
+            .as_deref()
+            .map(read_body)
+            .transpose()
+            .map_err(wrong)?,
         from: arguments.from,
     };
-    let wrong = |message| CliError::usage(format!("fencegate: {message}"));
     let chosen = choose_listener(&config, arguments).map_err(wrong)?;
-    let explained = match &arguments.body {
-        Some(body) => read_body(body)
-            .and_then(|body| chosen.settings.explain_with_body(&chosen.listener, &asked, &body)),
-        None => chosen.settings.explain(&chosen.listener, &asked),
-    };
+    let explained = chosen.settings.explain(&chosen.listener, &asked);
     let mut lines = ExplainOutput(explained.map_err(wrong)?);
     lines.add_all_locks(&config.locks, |resource| chosen.settings.lock_of(resource));
     print(&lines.0)

@@ -55,7 +55,7 @@ impl GateUser {
     /// give the user further groups.
     pub(super) fn infer_from_files(path: &Path, config: &GateConfig) -> Option<GateUser> {
         let marks = match &config.store {
-            LedgerConfig::File { path } => fs::metadata(path).ok(),
+            LedgerConfig::File { path, .. } => fs::metadata(path).ok(),
             LedgerConfig::Etcd(_) | LedgerConfig::Memory => None,
         };
         let Some(marks) = marks.filter(|marks| marks.uid() != ROOT) else {

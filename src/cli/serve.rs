@@ -74,7 +74,7 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, CliError> {
 /// Shows the warnings about the marks' folder even if the log hides warnings or goes to a file. A gate that starts
 /// with the wrong folder accepts old tokens, so the person who starts it must learn that the folder has no marks.
 fn warn_of_the_folder(config: &GateConfig, warnings: &[ConfigProblem]) {
-    let LedgerConfig::File { path } = &config.store else {
+    let LedgerConfig::File { path, .. } = &config.store else {
         return;
     };
     let of_folder = warnings

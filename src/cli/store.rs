@@ -24,7 +24,7 @@ use super::error::{CliError, print, print_notice};
 use super::text::{counted, escape_controls};
 use crate::base::clock::wall_ms;
 use crate::gate::GateConfig;
-use crate::marks::ledger::{LedgerSnapshot, MarksId, MetadataEntries, MetadataList, RunMarker};
+use crate::marks::ledger::{LedgerContents, MarksId, MetadataEntries, MetadataList, RunMarker};
 use crate::server;
 
 /// The arguments of `fencegate store`.
@@ -113,7 +113,7 @@ fn not_blank(text: &str) -> Result<String, &'static str> {
 
 /// All that a ledger holds.
 struct LedgerDump {
-    snapshot: LedgerSnapshot,
+    contents: LedgerContents,
     metadata_lists: MetadataEntries,
     /// The version of the format that the ledger is written in.
     format: u32,
@@ -200,9 +200,10 @@ fn export(location: &LedgerLocation, to: &Path, without_metadata_lists: bool) ->
                 .iter()
                 .any(|entry| *metadata_list == MetadataList::Id || entry["in_effect"] == true)
     });
-    let LedgerSnapshot { contents, floors } = &dump.snapshot;
+    let contents = &dump.contents;
+    let floors = &contents.floors;
     let write =
-        |out: &mut dyn Write| export::write(out, location.kind(), wall_ms(), &dump.snapshot, &metadata_lists);
+        |out: &mut dyn Write| export::write(out, location.kind(), wall_ms(), &dump.contents, &metadata_lists);
     if to == Path::new("-") {
         let mut out = BufWriter::new(io::stdout().lock());
         let written = write(&mut out).and_then(|()| out.flush());
@@ -275,11 +276,11 @@ fn import(
                 escape_controls(owner)
             );
         }
-        let existing = dump.map(|dump| dump.snapshot).unwrap_or_default();
-        (ImportPlan::new(&existing, &export.snapshot)?, "would be imported")
+        let existing = dump.map(|dump| dump.contents).unwrap_or_default();
+        (ImportPlan::new(&existing, &export.contents)?, "would be imported")
     } else {
         (
-            location.import(&export.snapshot, &export.metadata_lists)?,
+            location.import(&export.contents, &export.metadata_lists)?,
             "imported",
         )
     };

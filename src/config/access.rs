@@ -1,6 +1,5 @@
 //! Reads the keys that say which clients may use a listener: `allow` for hosts, `clients` for logins, and
-//! `trusted_proxies`. These keys stand in the listener's map, but are read apart from the protocol's own keys. The
-//! reason is that the protocols' structs are public API, where a new field would break callers.
+//! `trusted_proxies`. These keys stand in the listener's map, and are read once for all protocols.
 //!
 //! The comments inside `section!` are the manual's text, where "the job" is the user's program that writes to the
 //! store. `lock_down` has the values `account` and `network`, and only `fencegate lock-down` uses it. The token of a

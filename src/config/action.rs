@@ -1,48 +1,41 @@
-//! Reads the key `action` of a rule for HTTP or Redis. Besides `fence` and `deny`, it can be `pass`, which forwards
-//! the rule's requests without a token check.
-//!
-//! The enum [`RuleAction`] is public API, where a new variant would break callers. So a rule with `action: pass` is
-//! stored as [`RuleAction::Fence`], with no resource to check.
+//! The checks of a rule's key `action`. With `pass`, a rule for HTTP or Redis forwards its requests without a token
+//! check. A rule for a database can only fence or deny.
 
 use super::key::ValueKind;
 use super::reader::{ConfigItem, ConfigReader, KeyPlaces};
-use super::rule::{ParsedRule, refuse_keys_of_fences};
+use super::rule::ParsedRule;
 use super::shape::ValueShape;
 use super::warnings::EARLIER_RULES_MAX;
 use crate::decide::rules::{AnyRule, RuleAction, earlier_overlaps};
 
-/// Reads `fence`, `deny` or `pass`. Both `fence` and `pass` give [`RuleAction::Fence`]; [`ConfigReader::passes`] tells them
-/// apart.
+/// The `action` of a rule that matches whole sessions, and so can't have `pass`.
 #[derive(Debug)]
-pub struct ActionOrPass;
+pub struct FenceOrDeny;
 
-impl ValueKind for ActionOrPass {
+impl FenceOrDeny {
+    const WORDS: [(&str, RuleAction); 2] = [("fence", RuleAction::Fence), ("deny", RuleAction::Deny)];
+}
+
+impl ValueKind for FenceOrDeny {
     type Value = RuleAction;
 
     fn shape() -> ValueShape {
-        ValueShape::Words(WORDS.map(|(word, _)| word).into())
+        ValueShape::Words(Self::WORDS.map(|(word, _)| word).into())
     }
 
     fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<RuleAction> {
-        let action = reader.choose(item, &WORDS)?;
-        reader.last_rule_passes = action.is_none();
-        Some(action.unwrap_or(RuleAction::Fence))
+        reader.choose(item, &Self::WORDS)
     }
 }
 
 impl ConfigReader {
-    /// Whether the rule that was just read with [`ActionOrPass`] has `action: pass`. Such a rule must list the methods
-    /// or commands that it passes. `list` names that key of its `match`; a problem is reported if the key is missing.
-    pub(crate) fn passes(&mut self, rule: &KeyPlaces, matches: &KeyPlaces, list: &str) -> bool {
-        if !(self.last_rule_passes && rule.has("action")) {
-            return false;
-        }
-        refuse_keys_of_fences(self, rule, "pass");
+    /// Checks that a rule with `action: pass` lists the methods or commands that it passes. `list` names that key of
+    /// its `match`.
+    pub(crate) fn check_passed_list(&mut self, rule: &KeyPlaces, matches: &KeyPlaces, list: &str) {
         if !matches.has(list) {
             let message = format!("pass takes only the {list} that the rule lists; add {list} to its match");
             self.problem_at_value(rule, "action", &message);
         }
-        true
     }
 }
 
@@ -54,7 +47,7 @@ pub(crate) fn warn_of_hidden_rules<K, F, R: AnyRule>(
     rules: &[R],
     hidden: impl Fn(&R, &R) -> Option<String>,
 ) {
-    if !rules.iter().any(AnyRule::passes) {
+    if !rules.iter().any(|rule| rule.passes()) {
         return;
     }
     for (rule, earlier) in rules.iter().zip(earlier_overlaps(rules, EARLIER_RULES_MAX)) {
@@ -73,10 +66,3 @@ pub(crate) fn warn_of_hidden_rules<K, F, R: AnyRule>(
         }
     }
 }
-
-/// The values of `action`. `None` stands for `pass`.
-const WORDS: [(&str, Option<RuleAction>); 3] = [
-    ("fence", Some(RuleAction::Fence)),
-    ("deny", Some(RuleAction::Deny)),
-    ("pass", None),
-];

@@ -12,13 +12,13 @@ use std::time::Duration;
 use super::missing_proof::enforced;
 use super::reader::ConfigReader;
 use super::values::show_duration;
-use super::{CheckedListener, LedgerConfig, settle_after_max};
+use super::{ActiveMode, CheckedListener, EtcdLedgerConfig, LedgerConfig, settle_after_max};
 use crate::decide::owner::{ALIVE_TTL_MAX, KILL_GRACE};
 use crate::decide::rules::{FenceIndex, FenceSummary, RuleMode};
 
 pub(super) fn check<S>(reader: &mut ConfigReader, store: &LedgerConfig, listeners: &[CheckedListener<S>]) {
     let LedgerConfig::Etcd(etcd) = store else { return };
-    let waits = FailoverWaits::new(reader, etcd.owner_ttl, settle_after_max(listeners));
+    let waits = FailoverWaits::new(etcd, settle_after_max(listeners));
     let proving = have_proof(reader, listeners.len());
     let others = listeners
         .iter()
@@ -83,7 +83,9 @@ struct FailoverWaits {
 }
 
 impl FailoverWaits {
-    fn new(reader: &ConfigReader, owner_ttl: Duration, settle_after: Duration) -> FailoverWaits {
+    fn new(etcd: &EtcdLedgerConfig, settle_after: Duration) -> FailoverWaits {
+        let owner_ttl = etcd.owner_ttl;
+        let are_all_active = etcd.active == ActiveMode::All;
         let notice = (
             owner_ttl.min(ALIVE_TTL_MAX) + LEASE_EXPIRY_DETECTION_TIME,
             "to notice the failure",
@@ -93,13 +95,13 @@ impl FailoverWaits {
             (settle_after, "for the longest settle_after"),
             (KILL_GRACE, "for the timer that kills a paused gate"),
         ];
-        if reader.added.are_all_active {
+        if are_all_active {
             parts.insert(0, notice);
         }
         // With `active: one`, a standby refuses at once until it takes over. No `drain_timeout` covers that time.
         let without_proof = FailoverWait::of(&parts);
         FailoverWaits {
-            with_proof: match reader.added.are_all_active {
+            with_proof: match are_all_active {
                 true => FailoverWait::of(&[notice]),
                 false => without_proof.clone(),
             },

@@ -34,7 +34,7 @@ fn hint_for_misplaced_key(keys: &[KeyDefinition], name: &str) -> Option<String> 
         |outer: &&KeyDefinition| nested_section(&outer.shape).is_some_and(|(_, inner)| knows(&inner, name));
     let places: Vec<_> = keys
         .iter()
-        .filter(|outer| !matches!(outer.shape, ValueShape::List(_)))
+        .filter(|outer| !matches!(outer.shape, ValueShape::List { .. }))
         .filter(has)
         .map(|outer| outer.name)
         .collect();

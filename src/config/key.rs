@@ -45,7 +45,6 @@ pub trait ScalarKind {
 
     /// Parses a value while a configuration is read. A kind overrides this to warn, or to record the canonical form
     /// in which the value is displayed.
-    #[doc(hidden)]
     fn parse_in(
         _reader: &mut ConfigReader,
         _item: &ConfigItem<'_>,
@@ -140,9 +139,6 @@ pub trait ConfigSection: Sized {
 ///
 /// With `= "limits" => Other {`, the section needs a method `fn check(self, &mut ConfigReader) -> Option<Other>`.
 /// It checks whether the keys fit together, and makes the value that the program gets.
-///
-/// With `= "limits" + Added {`, the map also has the keys of the section `Added`, but the struct has no field for them.
-/// `Added` needs a method `fn add_to(self, &mut ConfigReader)`, which stores their values in the reader.
 #[macro_export]
 macro_rules! section {
     ($(#[doc = $about:literal])+ $vis:vis struct $name:ident = $what:literal { $($keys:tt)+ }) => {
@@ -152,10 +148,6 @@ macro_rules! section {
     ($(#[doc = $about:literal])+ $vis:vis struct $name:ident = $what:literal => $made:ty { $($keys:tt)+ }) => {
         $crate::section!(@keys [$($about)+] [$vis] $name $what { $($keys)+ });
         $crate::section!(@kind $name [$made] keys reader { keys.check(reader) });
-    };
-    ($(#[doc = $about:literal])+ $vis:vis struct $name:ident = $what:literal + $added:ty { $($keys:tt)+ }) => {
-        $crate::section!(@struct [$($about)+] [$vis] $name $what [$added] { $($keys)+ });
-        $crate::section!(@kind $name [$name] keys _reader { Some(keys) });
     };
     (@kind $name:ident [$made:ty] $keys:ident $reader:ident $check:block) => {
         impl $crate::config::ValueKind for $name {
@@ -180,20 +172,6 @@ macro_rules! section {
         }
     };
     (@keys [$($about:literal)+] [$vis:vis] $name:ident $what:literal {
-        $(..$first:ident: $of_first:ty,)*
-        $(
-            $(#[doc = $text:literal])+
-            $key:ident: $kind:ty $(= $default:literal)? $(=> $example:literal)?,
-        )+
-        $(..$last:ident: $of_last:ty,)*
-    }) => {
-        $crate::section!(@struct [$($about)+] [$vis] $name $what [] {
-            $(..$first: $of_first,)*
-            $($(#[doc = $text])+ $key: $kind $(= $default)? $(=> $example)?,)+
-            $(..$last: $of_last,)*
-        });
-    };
-    (@struct [$($about:literal)+] [$vis:vis] $name:ident $what:literal [$($added:ty)?] {
         $(..$first:ident: $of_first:ty,)*
         $(
             $(#[doc = $text:literal])+
@@ -234,7 +212,6 @@ macro_rules! section {
                         None$(.or(Some($example)))?,
                     )),+],
                     $(<$of_last as $crate::config::ConfigSection>::keys(),)*
-                    $(<$added as $crate::config::ConfigSection>::keys(),)?
                 ]
                 .concat()
             }
@@ -247,7 +224,6 @@ macro_rules! section {
                 $(let $first = <$of_first as $crate::config::ConfigSection>::read_keys(reader, map);)*
                 $(let $key = reader.key::<$kind>(map, stringify!($key), None$(.or(Some($default)))?);)+
                 $(let $last = <$of_last as $crate::config::ConfigSection>::read_keys(reader, map);)*
-                $(<$added as $crate::config::ConfigSection>::read_keys(reader, map)?.add_to(reader);)?
                 Some($name {
                     places: map.places.clone(),
                     $($first: $first?,)*

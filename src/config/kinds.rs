@@ -62,7 +62,10 @@ impl<K: ValueKind> ValueKind for List<K> {
     type Value = Vec<K::Value>;
 
     fn shape() -> ValueShape {
-        ValueShape::List(Box::new(K::shape()))
+        ValueShape::List {
+            entry: Box::new(K::shape()),
+            may_be_empty: false,
+        }
     }
 
     fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
@@ -91,7 +94,10 @@ impl<K: ValueKind> ValueKind for MaybeEmpty<K> {
     type Value = Vec<K::Value>;
 
     fn shape() -> ValueShape {
-        List::<K>::shape()
+        ValueShape::List {
+            entry: Box::new(K::shape()),
+            may_be_empty: true,
+        }
     }
 
     fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {

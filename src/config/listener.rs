@@ -10,12 +10,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use super::added_settings::AddedSettings;
 use super::client::ListenerAccess;
 use super::kinds::Optional;
 use super::observing;
 use super::own_password::OwnPassword;
 use super::problem::FilePosition;
+use super::process::MemoryLimits;
 use super::reader::{ConfigItem, ConfigReader, KeyMap, KeyPlaces};
 use super::reload_keys::ReloadKeys;
 use super::rule_conflicts::check_rule_conflicts;
@@ -76,11 +76,11 @@ pub struct ListenerConfig {
     /// `upstream.password_file`.
     pub(crate) own_password: Option<OwnPassword>,
     pub(crate) access: ListenerAccess,
-    pub(crate) added: AddedSettings,
+    /// With `observe`, all its rules observe, and it forwards what it would refuse.
+    pub(crate) mode: RuleMode,
+    pub(crate) memory: MemoryLimits,
     /// The role with which the gate logs in to S3. The server renews its keys.
     pub(crate) role: Option<Arc<AwsRole>>,
-    /// The warnings about the whole configuration, and not only about this listener. The admin address shows them.
-    pub(crate) all_warnings: OnceLock<Arc<[String]>>,
     /// The key values that a reload compares. They are set before the listener serves.
     pub(crate) reload_keys: OnceLock<ReloadKeys>,
     /// The values that it shares with the other listeners of its configuration.
@@ -91,11 +91,8 @@ pub struct ListenerConfig {
 }
 
 impl ListenerConfig {
-    pub(crate) fn mode(&self) -> RuleMode {
-        match self.added.only_observes {
-            true => RuleMode::Observe,
-            false => RuleMode::Enforce,
-        }
+    pub(crate) fn only_observes(&self) -> bool {
+        self.mode == RuleMode::Observe
     }
 
     /// The addresses of all listeners of its configuration, and that of the admin API.
@@ -212,7 +209,7 @@ impl ListenerKeys {
         url: &UpstreamUrl,
         settle_after: Duration,
     ) -> Option<Arc<ListenerConfig>> {
-        if reader.added.only_observes {
+        if reader.only_observes() {
             let has_certificate =
                 backend.tls.iter().any(|tls| tls.cert_file.is_some()) || reader.url_tls.has_certificate();
             observing::refuse_gate_credentials(reader, &self.places, &backend.places, has_certificate);
@@ -251,8 +248,8 @@ impl ListenerKeys {
             sentinels: sentinels.filter(|_| url.has_several_servers()),
             own_password: reader.own_password.take(),
             access: reader.access.clone(),
-            added: reader.added.clone(),
-            all_warnings: OnceLock::new(),
+            mode: reader.listener_mode,
+            memory: reader.memory,
             reload_keys: OnceLock::new(),
             shared_values: Arc::clone(&reader.shared_values),
             all_binds: OnceLock::new(),
@@ -350,7 +347,6 @@ pub(super) fn read<S>(
     let entry = root.entry("listeners")?;
     let item = ConfigItem::new(&entry.node, entry.at, "listeners".to_owned());
     let entries = reader.entries(&item, "a list")?;
-    let added_at_top = reader.added.clone();
     let mut listeners = Vec::new();
     for item in &entries {
         if reader.problems.is_truncated() {
@@ -359,7 +355,7 @@ pub(super) fn read<S>(
         listeners.extend(read_one(reader, item, protocols));
         reader.protocols.current = None;
         reader.url_tls = UrlTls::default();
-        reader.added.clone_from(&added_at_top);
+        reader.listener_mode = RuleMode::default();
     }
     check_names(reader, &listeners);
     check_addresses(reader, &listeners, admin);

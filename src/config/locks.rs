@@ -75,13 +75,6 @@ scalars! {
     SecretUrl(ServiceUrl): "a URL", "URLs", ScalarForm::Secret, ServiceUrl::parse;
 }
 
-impl ConfigReader {
-    /// The mapping from resources to the locks that guard them.
-    pub(crate) fn guards(&self) -> Arc<LockMappings> {
-        Arc::clone(&self.guards)
-    }
-}
-
 /// Builds the mapping from resources to locks. It skips invalid entries, which [`check`] reports later.
 pub(super) fn guards(all: &[LockServiceKeys]) -> Arc<LockMappings> {
     Arc::new(LockMappings::new(all.iter().filter_map(|keys| keys.names().ok())))

@@ -11,7 +11,6 @@
 
 mod access;
 mod action;
-mod added_settings;
 mod client;
 mod credentials;
 mod diagnostics;
@@ -61,12 +60,11 @@ mod values;
 mod warnings;
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value as Json;
 
-pub(crate) use self::action::{ActionOrPass, warn_of_hidden_rules};
+pub(crate) use self::action::{FenceOrDeny, warn_of_hidden_rules};
 pub(crate) use self::client::{AllowedClient, LoginMatch};
 pub use self::credentials::{EXCLUDED_CLIENT, SecretFiles, UpstreamCredentials};
 pub(crate) use self::job::{JobFile, read_env_file};
@@ -89,16 +87,16 @@ pub use self::reader::{ConfigItem, ConfigReader, KeyMap, KeyPlaces};
 pub(crate) use self::reload_keys::ReloadKeys;
 pub(crate) use self::role::{CommandWord, WebIdentityKeys};
 pub use self::rule::{
-    AllowKeys, CommonRuleKeys, FormatKeys, ParsedRule, TokenExpression, UnmatchedKeys, build_rules, fences_of,
+    AllowKeys, CommonRuleKeys, FormatKeys, ParsedRule, TokenExpression, UnmatchedKeys, fences_of,
 };
-pub(crate) use self::rule::{DrainDelays, build_rules_with};
+pub(crate) use self::rule::{DrainDelays, build_rules};
 pub(crate) use self::secret::RandomFile;
 pub use self::secret::{in_file, read_secret};
 pub(crate) use self::sentinels::{SentinelAccess, SentinelKeys};
 pub(crate) use self::server_urls::{DatabaseUrl, RedisUrl, ServerList};
 pub use self::shape::{KeyDefinition, ScalarForm, ValueShape};
 pub(crate) use self::shared_values::SharedValues;
-pub use self::store::{EtcdLedgerConfig, EtcdTls, EtcdUser, LedgerConfig, PasswordSource};
+pub use self::store::{ActiveMode, EtcdLedgerConfig, EtcdTls, EtcdUser, LedgerConfig, PasswordSource};
 pub use self::tls::Alpn;
 pub use self::url::{HttpUrl, TcpUrl, UpstreamTarget, UpstreamUrl};
 pub use self::values::{Count, File, Flag, HeadSize, Name, Positive, Text, True, some_duration, whole};
@@ -108,7 +106,6 @@ pub(crate) use self::paths::resolve_file_path;
 pub(crate) use self::store_folder::missed_marks;
 pub(crate) use self::units::means_the_same;
 
-use self::added_settings::AddedSettings;
 use self::hint::KnownProtocols;
 pub(crate) use self::kinds::MaybeEmpty;
 use self::process::ProcessKeys;
@@ -139,6 +136,8 @@ pub struct Config<S> {
     /// Each value with its path, as `listeners[0].bind`. Defaults are filled in, and secrets are left out. It is for
     /// display, and for finding the keys that a reload changes.
     pub shown: Vec<(String, Json)>,
+    /// The texts of its warnings, which the admin address shows.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl<S> Config<S> {
@@ -151,17 +150,15 @@ impl<S> Config<S> {
 
     /// Whether `store.active` is `all`.
     pub(crate) fn are_all_active(&self) -> bool {
-        self.added().is_some_and(|added| added.are_all_active)
+        matches!(&self.store, LedgerConfig::Etcd(etcd) if etcd.active == ActiveMode::All)
     }
 
     /// `store.id`.
     pub(crate) fn marks_id(&self) -> Option<&str> {
-        self.added()?.marks_id.as_deref()
-    }
-
-    /// The top-level settings that have no field here. Each listener has a copy, and this is the first listener's.
-    fn added(&self) -> Option<&AddedSettings> {
-        self.listeners.first().map(|one| &one.listener.added)
+        match &self.store {
+            LedgerConfig::File { id, .. } | LedgerConfig::Etcd(EtcdLedgerConfig { id, .. }) => id.as_deref(),
+            LedgerConfig::Memory => None,
+        }
     }
 
     /// The fences (a resource and its token) of all rules, whatever protocol they are for.
@@ -268,12 +265,9 @@ fn parse_with<S>(
         read_root(&mut reader, &root, protocols)
     });
     match config {
-        Some(config) if reader.problems.is_empty() => {
+        Some(mut config) if reader.problems.is_empty() => {
             let warnings = reader.warnings.in_order(file, "warnings");
-            let texts: Arc<[String]> = warnings.iter().map(ConfigProblem::to_string).collect();
-            for one in &config.listeners {
-                one.listener.all_warnings.get_or_init(|| Arc::clone(&texts));
-            }
+            config.warnings = warnings.iter().map(ConfigProblem::to_string).collect();
             Ok((config, warnings))
         }
         _ => Err(ConfigError(reader.problems.in_order(file, "problems"))),
@@ -291,12 +285,10 @@ fn read_root<S>(
     let admin = keys.as_ref().map(|keys| keys.admin.bind);
     let entries = keys.as_ref().and_then(|keys| keys.locks.as_deref());
     reader.guards = locks::guards(entries.unwrap_or_default());
-    reader.added.max_pipeline_bytes = keys.as_ref().map_or(0, |keys| keys.max_pipeline_bytes);
-    reader.added.max_buffered_body_bytes = keys
-        .as_ref()
-        .map_or(usize::MAX, |keys| keys.max_buffered_body_bytes);
+    reader.memory = keys.as_ref().map(ProcessKeys::memory_limits).unwrap_or_default();
     let listeners = listener::read(reader, &map, protocols, admin);
     let keys = keys?;
+    let _both_mean_the_same = keys.version;
     let listeners = listeners?;
     missing_proof::check(reader, &listeners);
     exposure::check(reader, &listeners);
@@ -317,6 +309,7 @@ fn read_root<S>(
         shutdown_timeout,
         listeners,
         shown: std::mem::take(&mut reader.shown),
+        warnings: Vec::new(),
     })
 }
 

@@ -1,15 +1,16 @@
 //! Reads a listener's key `mode`. With `mode: observe`, the listener forwards the requests that it would otherwise
 //! refuse, so that an operator can try rules out. This file also has the checks and warnings that go with that mode.
 //!
-//! The key is read apart from the protocol's own keys. Their structs are public API, where a new field would break
-//! callers.
+//! The key is read before the protocol's own keys, because some of those depend on it.
+
+use std::sync::Arc;
 
 use super::key::{ConfigSection, ValueKind};
 use super::kinds::{Choice, List, MaybeEmpty};
 use super::reader::{ConfigItem, ConfigReader, KeyMap, KeyPlaces};
 use super::shape::{KeyDefinition, ValueShape};
 use super::tree::YamlValue;
-use crate::decide::rules::{AnyRule, RuleAction, RuleMode, UnmatchedPolicy};
+use crate::decide::rules::{AnyRule, ListenerTerms, RuleAction, RuleMode, UnmatchedPolicy};
 use crate::section;
 
 section! {
@@ -34,8 +35,8 @@ impl<K: ValueKind> ValueKind for ListOfRules<K> {
 
     fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
         match item.node.value {
-            YamlValue::Nothing if reader.added.only_observes => Some(Vec::new()),
-            _ if reader.added.only_observes => MaybeEmpty::<K>::read(reader, item),
+            YamlValue::Nothing if reader.only_observes() => Some(Vec::new()),
+            _ if reader.only_observes() => MaybeEmpty::<K>::read(reader, item),
             _ => List::<K>::read(reader, item),
         }
     }
@@ -57,13 +58,13 @@ pub(super) fn keys(protocol: &str) -> Vec<KeyDefinition> {
 pub(super) fn read(reader: &mut ConfigReader, map: &KeyMap<'_>) {
     if !keys(reader.protocol()).is_empty() {
         let mode = ModeKeys::read_keys(reader, map).map(|keys| keys.mode);
-        reader.added.only_observes = mode == Some(RuleMode::Observe);
+        reader.listener_mode = mode.unwrap_or_default();
     }
 }
 
 /// The effective mode of a rule whose own key says `mode`. If the listener observes, all its rules observe.
 pub(super) fn mode_of_rule(reader: &mut ConfigReader, rule: &KeyPlaces, mode: RuleMode) -> RuleMode {
-    if !reader.added.only_observes {
+    if !reader.only_observes() {
         return mode;
     }
     if rule.has("mode") && mode == RuleMode::Enforce {
@@ -95,6 +96,19 @@ pub(super) fn refuse_gate_credentials(
 }
 
 impl ConfigReader {
+    /// Whether the listener that is being read has `mode: observe`.
+    pub(crate) fn only_observes(&self) -> bool {
+        self.listener_mode == RuleMode::Observe
+    }
+
+    /// The settings that apply to all rules of the listener that is being read.
+    pub(crate) fn listener_terms(&self) -> ListenerTerms {
+        ListenerTerms {
+            guards: Arc::clone(&self.guards),
+            only_observes: self.only_observes(),
+        }
+    }
+
     /// Warns if all fencing rules observe, but the listener itself enforces and so still refuses some requests.
     /// `always` describes the requests that the protocol refuses under any rules.
     pub(crate) fn warn_of_observing_rules<R: AnyRule>(
@@ -109,7 +123,7 @@ impl ConfigReader {
             .filter(|rule| rule.fences().next().is_some())
             .peekable();
         let has_fences = fencing.peek().is_some();
-        if self.added.only_observes || !has_fences || fencing.any(|rule| rule.mode == RuleMode::Enforce) {
+        if self.only_observes() || !has_fences || fencing.any(|rule| rule.mode == RuleMode::Enforce) {
             return;
         }
         let denied = unmatched

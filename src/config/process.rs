@@ -31,6 +31,25 @@ pub struct AdminConfig {
     pub tls: Option<Arc<ServerTls>>,
     /// The bearer token that its clients must send, if there is one. This is a secret, and not a fencing token.
     pub token: Option<Secret>,
+    /// Whether only changes need the token.
+    pub has_open_reads: bool,
+}
+
+/// The memory that all listeners share.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemoryLimits {
+    pub(crate) max_pipeline_bytes: usize,
+    pub(crate) max_buffered_body_bytes: usize,
+}
+
+/// No limits. They stand in for top-level keys that have a problem, so that the listeners report no further one.
+impl Default for MemoryLimits {
+    fn default() -> Self {
+        MemoryLimits {
+            max_pipeline_bytes: usize::MAX,
+            max_buffered_body_bytes: usize::MAX,
+        }
+    }
 }
 
 section! {
@@ -155,11 +174,11 @@ impl AdminKeys {
                 );
             }
         }
-        reader.added.has_open_reads = self.open_reads;
         Some(AdminConfig {
             bind: self.bind,
             tls,
             token,
+            has_open_reads: self.open_reads,
         })
     }
 
@@ -191,6 +210,13 @@ impl AdminKeys {
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(15);
 
 impl ProcessKeys {
+    pub(super) fn memory_limits(&self) -> MemoryLimits {
+        MemoryLimits {
+            max_pipeline_bytes: self.max_pipeline_bytes,
+            max_buffered_body_bytes: self.max_buffered_body_bytes,
+        }
+    }
+
     /// How long a stop may take. `settle_after` is how long a write whose response was lost may still take effect.
     pub(super) fn shutdown_timeout(&self, reader: &mut ConfigReader, settle_after: Duration) -> Duration {
         let Some(shutdown_timeout) = self.shutdown_timeout else {

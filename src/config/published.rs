@@ -54,10 +54,6 @@ fn section(keys: &[KeyDefinition]) -> Json {
 fn key_schema(key: &KeyDefinition) -> Json {
     let mut value = shape(&key.shape);
     value["description"] = key.text.clone().into();
-    // `safe_methods` may be an empty list. `ValueShape` can't express that, and can't change because it is public API.
-    if key.name == "safe_methods" {
-        value["minItems"] = 0.into();
-    }
     if let (Some(default), None) = (key.default, nested_section(&key.shape)) {
         value["default"] = match key.shape {
             ValueShape::Scalar(_, _, form) => form.show(default),
@@ -67,13 +63,17 @@ fn key_schema(key: &KeyDefinition) -> Json {
     value
 }
 
+fn list(entry: &ValueShape, may_be_empty: bool) -> Json {
+    json!({ "type": "array", "items": shape(entry), "minItems": u8::from(!may_be_empty) })
+}
+
 fn shape(of: &ValueShape) -> Json {
     match of {
         ValueShape::Scalar(_, _, form) => scalar(*form),
         ValueShape::Words(words) => json!({ "anyOf": [{ "enum": words }, case_insensitive_schema(words)] }),
-        ValueShape::List(inner) => json!({ "type": "array", "items": shape(inner), "minItems": 1 }),
+        ValueShape::List { entry, may_be_empty } => list(entry, *may_be_empty),
         ValueShape::OneOrMore(inner) => {
-            json!({ "anyOf": [shape(inner), shape(&ValueShape::List(inner.clone()))] })
+            json!({ "anyOf": [shape(inner), list(inner, false)] })
         }
         ValueShape::Pairs => {
             let value = json!({ "type": ["string", "number", "boolean"] });

@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 
-use super::added_settings::AddedSettings;
 use super::client::ListenerAccess;
 use super::diagnostics::{ErrorDiagnostics, WarningDiagnostics};
 use super::hint::{self, KnownProtocols};
 use super::problem::FilePosition;
+use super::process::MemoryLimits;
 use super::regex_cache::RegexCache;
 use super::shape::KeyDefinition;
 use super::tree::{YamlEntry, YamlNode, YamlValue};
 use super::url_options::UrlTls;
-use crate::decide::rules::LockMappings;
+use crate::decide::rules::{LockMappings, RuleMode};
 
 /// One value that is about to be read: the value of a key, or an entry of a list.
 #[derive(Clone, Debug)]
@@ -140,8 +140,10 @@ pub struct ConfigReader {
     pub(super) warnings: WarningDiagnostics,
     /// The entries of `locks`, which are read before the listeners.
     pub(super) guards: Arc<LockMappings>,
-    /// The settings that have no field in a public struct: the top-level ones, and those of the current listener.
-    pub(crate) added: AddedSettings,
+    /// The top-level limits, which are read before the listeners too.
+    pub(super) memory: MemoryLimits,
+    /// The `mode` of the listener that is being read.
+    pub(super) listener_mode: RuleMode,
     pub(super) shared_values: Arc<super::SharedValues>,
     /// Each value that was read, with its path. See [`assemble`].
     pub(super) shown: Vec<(String, Json)>,
@@ -156,8 +158,6 @@ pub struct ConfigReader {
     pub(super) own_password: Option<super::OwnPassword>,
     /// The `drain_timeout` of each rule, by listener name and rule name.
     pub(super) drain_timeouts: HashMap<String, HashMap<Arc<str>, Duration>>,
-    /// Whether the most recently read key `action` was `pass`.
-    pub(super) last_rule_passes: bool,
     /// The clients that may use the listener that is being read.
     pub(super) access: ListenerAccess,
     /// The configuration's file.

@@ -100,7 +100,7 @@ words! {
     TokenFormat: "integer" => TokenFormat::Integer, "hex" => TokenFormat::Hex, "pair" => TokenFormat::Pair;
     MissingTokenPolicy: "deny" => MissingTokenPolicy::Deny, "pass" => MissingTokenPolicy::Pass, "pass_until_fenced" => MissingTokenPolicy::PassUntilFenced;
     RuleMode: "enforce" => RuleMode::Enforce, "observe" => RuleMode::Observe;
-    RuleAction: "fence" => RuleAction::Fence, "deny" => RuleAction::Deny;
+    RuleAction: "fence" => RuleAction::Fence, "deny" => RuleAction::Deny, "pass" => RuleAction::Pass;
     ReadPolicy: "raise" => ReadPolicy::Raise, "ignore" => ReadPolicy::Ignore;
     TokenScope: "session" => TokenScope::Session, "transaction" => TokenScope::Transaction;
     UnmatchedPolicy: "pass" => UnmatchedPolicy::Pass, "deny" => UnmatchedPolicy::Deny;
@@ -157,6 +157,7 @@ impl CommonRuleKeys {
             missing: self.missing,
             mode: observing::mode_of_rule(reader, &self.places, self.mode),
             drain_timeout: self.checked_drain_timeout(reader, drain),
+            forget_after: self.forget_after,
             ..RuleTerms::default()
         }
     }
@@ -212,6 +213,14 @@ pub(crate) struct DrainDelays {
     pub(crate) settle_after: Duration,
 }
 
+impl DrainDelays {
+    /// The delays at a listener that aborts each unfinished write of an older holder.
+    pub(crate) fn without_stall(settle_after: Duration) -> DrainDelays {
+        let stall = Duration::ZERO;
+        DrainDelays { stall, settle_after }
+    }
+}
+
 /// The default `drain_timeout` is this much longer than the sum of the [`DrainDelays`]. The margin covers the time to
 /// store the new mark durably, and the time between two checks of the clock.
 const DRAIN_MARGIN: Duration = Duration::from_secs(5);
@@ -229,26 +238,14 @@ pub struct ParsedRule<K, F> {
 
 /// Builds the rules of one listener, and checks them against each other and against the listener. Returns the rules,
 /// and all their fences with their positions in the file.
-pub fn build_rules<K, F: Clone, R: AnyRule>(
-    reader: &mut ConfigReader,
-    listener: &ListenerKeys,
-    settle_after: Duration,
-    read: &[ParsedRule<K, F>],
-    build: impl Fn(&K, Box<[F]>, RuleTerms) -> R,
-) -> (Vec<R>, Vec<(FilePosition, FenceSummary)>) {
-    let stall = Duration::ZERO;
-    build_rules_with(reader, listener, DrainDelays { stall, settle_after }, read, build)
-}
-
-/// Like [`build_rules`], for a listener that lets some unfinished writes of an older holder go on.
-pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
+pub(crate) fn build_rules<K, F: Clone, R: AnyRule>(
     reader: &mut ConfigReader,
     listener: &ListenerKeys,
     drain: DrainDelays,
     read: &[ParsedRule<K, F>],
     build: impl Fn(&K, Box<[F]>, RuleTerms) -> R,
 ) -> (Vec<R>, Vec<(FilePosition, FenceSummary)>) {
-    if !listener.places.has("rules") && !reader.added.only_observes {
+    if !listener.places.has("rules") && !reader.only_observes() {
         let message = format!("{} has no rules: nothing is fenced", listener.places.name());
         reader.warn(listener.places.at, message);
     }
@@ -269,10 +266,7 @@ pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
         let timeouts = reader.drain_timeouts.entry(listener.name.clone()).or_default();
         timeouts.insert(rule.name.clone(), rule.drain_timeout);
         terms.check_forget_after(reader);
-        for (placed, mut fence) in one.fences.iter().zip(rule.fences()) {
-            fence.shape.forget_after = terms.forget_after;
-            fences.push((placed.at, fence));
-        }
+        fences.extend(one.fences.iter().map(|placed| placed.at).zip(rule.fences()));
         rules.push(rule);
     }
     for (rule, first) in covered_rules(&rules) {
@@ -286,7 +280,7 @@ pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
 }
 
 /// The keys of each fence of a rule. A rule has either `resource` and `token` for one fence, or a list `fences`. A
-/// rule with `action: deny` has no fence. The parameter `several` is the value of `fences`, and the callback `one`
+/// rule that denies or passes has no fence. The parameter `several` is the value of `fences`, and the callback `one`
 /// builds a single fence from `resource` and `token`. `None` means that a problem was reported.
 pub fn fences_of<R, T, F: ConfigSection>(
     reader: &mut ConfigReader,
@@ -295,9 +289,10 @@ pub fn fences_of<R, T, F: ConfigSection>(
     several: Option<Vec<F>>,
     one: impl FnOnce(KeyPlaces, R, T) -> F,
 ) -> Option<Vec<F>> {
-    if action == RuleAction::Deny {
-        refuse_keys_of_fences(reader, places, "deny");
-        return Some(Vec::new());
+    match action {
+        RuleAction::Fence => {}
+        RuleAction::Deny => return Some(no_fences(reader, places, "deny")),
+        RuleAction::Pass => return Some(no_fences(reader, places, "pass")),
     }
     match (resource, token, several) {
         (Some(resource), Some(token), None) => Some(vec![one(places.clone(), resource, token)]),
@@ -323,7 +318,7 @@ pub fn fences_of<R, T, F: ConfigSection>(
 }
 
 /// Reports keys that are only for fences, in a rule whose `action` has no fence.
-pub(super) fn refuse_keys_of_fences(reader: &mut ConfigReader, places: &KeyPlaces, action: &str) {
+fn no_fences<F>(reader: &mut ConfigReader, places: &KeyPlaces, action: &str) -> Vec<F> {
     let useless = [
         "resource",
         "token",
@@ -339,6 +334,7 @@ pub(super) fn refuse_keys_of_fences(reader: &mut ConfigReader, places: &KeyPlace
         let message = format!("has no effect with action: {action}; leave it out");
         reader.problem_at_key(places, key, &message);
     }
+    Vec::new()
 }
 
 /// Warns if `client_cert` is a whole subject such as `CN=a,O=b` and not one name, or has another tool's pattern syntax.

@@ -42,7 +42,7 @@ pub(super) fn check_rule_conflicts(reader: &mut ConfigReader, placed_fences: &[&
 /// marks, and its floor is then the lowest token that a resource without a mark accepts. There is no warning if both
 /// rules have `forget_after` and the same name pattern.
 fn check_floors(reader: &mut ConfigReader, placed_fences: &[&PlacedFence]) {
-    let forgets = |fence: &FenceSummary| fence.shape.forget_after.is_some();
+    let forgets = |fence: &FenceSummary| fence.forget_after.is_some();
     let fences = placed_fences.iter().map(|(_, fence)| fence);
     let index = FenceIndex::of(fences.filter(|fence| forgets(fence)).cloned());
     for (at, fence) in placed_fences {

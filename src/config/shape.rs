@@ -28,7 +28,12 @@ pub enum ValueShape {
     /// One of these words.
     Words(Vec<&'static str>),
     /// A list.
-    List(Box<ValueShape>),
+    List {
+        /// The shape of each entry.
+        entry: Box<ValueShape>,
+        /// Whether `[]` is allowed.
+        may_be_empty: bool,
+    },
     /// One value, or a list.
     OneOrMore(Box<ValueShape>),
     /// A map whose keys are the user's own.
@@ -80,9 +85,10 @@ impl ValueShape {
             (ValueShape::Scalar(_, _, ScalarForm::Secret), _) => Some("(redacted)".into()),
             (ValueShape::Scalar(_, _, form), YamlValue::Text(text)) => Some(form.show(clean.unwrap_or(text))),
             (ValueShape::Words(_), YamlValue::Text(text)) => Some(clean.unwrap_or(text).into()),
-            (ValueShape::List(below) | ValueShape::OneOrMore(below), YamlValue::List(nodes)) => {
-                all(below, nodes)
-            }
+            (
+                ValueShape::List { entry: below, .. } | ValueShape::OneOrMore(below),
+                YamlValue::List(nodes),
+            ) => all(below, nodes),
             (ValueShape::OneOrMore(below), _) => below.show(node, respelled),
             (ValueShape::Either(value, _), YamlValue::Text(_)) => value.show(node, respelled),
             (ValueShape::Pairs, YamlValue::Map(entries)) => {
@@ -115,9 +121,9 @@ impl ScalarForm {
 pub(super) fn nested_section(shape: &ValueShape) -> Option<(&'static str, Vec<KeyDefinition>)> {
     match shape {
         ValueShape::Section(what, keys) => Some((what, keys())),
-        ValueShape::List(inner) | ValueShape::OneOrMore(inner) | ValueShape::Either(_, inner) => {
-            nested_section(inner)
-        }
+        ValueShape::List { entry: inner, .. }
+        | ValueShape::OneOrMore(inner)
+        | ValueShape::Either(_, inner) => nested_section(inner),
         _ => None,
     }
 }

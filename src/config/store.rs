@@ -24,6 +24,8 @@ pub enum LedgerConfig {
     File {
         /// The folder.
         path: PathBuf,
+        /// The id that the marks must have.
+        id: Option<String>,
     },
     /// In etcd, where several gates can share them.
     Etcd(EtcdLedgerConfig),
@@ -38,6 +40,10 @@ pub struct EtcdLedgerConfig {
     pub endpoints: Vec<String>,
     /// The prefix of all the ledger's keys. It ends with a slash.
     pub prefix: String,
+    /// The id that the marks must have.
+    pub id: Option<String>,
+    /// How many of the gates serve.
+    pub active: ActiveMode,
     /// How long the etcd lease of a serving gate lasts without a renewal, in whole seconds.
     pub owner_ttl: Duration,
     /// The user, if etcd asks for one.
@@ -162,10 +168,10 @@ impl StoreKeys {
     fn check(self, reader: &mut ConfigReader) -> Option<LedgerConfig> {
         self.check_kind(reader, FILE_ONLY_KEYS, StoreKind::File, "file");
         self.check_kind(reader, ETCD_ONLY_KEYS, StoreKind::Etcd, "etcd");
-        reader.added.marks_id.clone_from(&self.id);
         match self.kind {
             StoreKind::File => {
-                store_folder::choose(reader, &self.places, self.path).map(|path| LedgerConfig::File { path })
+                let path = store_folder::choose(reader, &self.places, self.path)?;
+                Some(LedgerConfig::File { path, id: self.id })
             }
             StoreKind::Etcd => self.etcd(reader).map(LedgerConfig::Etcd),
             StoreKind::Memory if self.id.is_some() => {
@@ -191,7 +197,6 @@ impl StoreKeys {
     }
 
     fn etcd(self, reader: &mut ConfigReader) -> Option<EtcdLedgerConfig> {
-        reader.added.are_all_active = self.active == ActiveMode::All;
         let endpoints = self.endpoints(reader)?;
         let user = self.user(reader)?;
         let tls = match &self.tls {
@@ -206,6 +211,8 @@ impl StoreKeys {
         Some(EtcdLedgerConfig {
             endpoints,
             prefix: self.prefix,
+            id: self.id,
+            active: self.active,
             owner_ttl: self.owner_ttl,
             user,
             tls,

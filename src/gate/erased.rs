@@ -18,7 +18,6 @@ use tokio::net::TcpStream;
 
 #[cfg(doc)]
 use super::Protocol;
-use super::explain::NO_BODY;
 use super::{ExplainQuery, GateContext, SiblingGates};
 use crate::base::IdleFlag;
 use crate::config::ListenerConfig;
@@ -31,24 +30,14 @@ use crate::observe::{DecisionCounters, UpstreamLevels};
 
 /// A listener's settings, of any protocol.
 pub trait AnySettings: Debug + Send + Sync {
-    /// Creates the gate of a listener with these settings. `before` is the gate that it replaces.
+    /// Creates the gate of a listener with these settings. `before` are the gates whose clients it takes over. The
+    /// listener's own previous gate comes first.
     fn gate(
         &self,
         listener: &Arc<ListenerConfig>,
         context: &GateContext,
-        before: Option<&dyn AnyGate>,
-    ) -> Arc<dyn AnyGate>;
-
-    /// [`AnySettings::gate`] for a listener that takes over the clients of several gates. The listener's own previous
-    /// gate comes first in `before`.
-    fn merged_gate(
-        &self,
-        listener: &Arc<ListenerConfig>,
-        context: &GateContext,
         before: &[&dyn AnyGate],
-    ) -> Arc<dyn AnyGate> {
-        self.gate(listener, context, before.first().copied())
-    }
+    ) -> Arc<dyn AnyGate>;
 
     /// See [`Protocol::explain`].
     ///
@@ -56,95 +45,53 @@ pub trait AnySettings: Debug + Send + Sync {
     /// The query is invalid. The text says why.
     fn explain(&self, listener: &ListenerConfig, query: &ExplainQuery) -> Result<String, String>;
 
-    /// See [`Protocol::explain_with_body`].
-    #[doc(hidden)]
-    fn explain_with_body(
-        &self,
-        _: &ListenerConfig,
-        _: &ExplainQuery,
-        _body: &[u8],
-    ) -> Result<String, String> {
-        Err(NO_BODY.into())
-    }
-
     /// The name of the lock that guards a resource, if an entry of `locks` covers it.
-    fn lock_of(&self, _resource: &str) -> Option<String> {
-        None
-    }
+    fn lock_of(&self, resource: &str) -> Option<String>;
 
     /// Whether some requests get other resource names than under `before`. False if `before` has another protocol.
     fn renames(&self, before: &dyn AnySettings) -> bool;
 
     /// How these rules name the requests that the rules of `before` fence. `None` if `before` has another protocol.
-    #[doc(hidden)]
-    fn renaming(&self, _before: &dyn AnySettings) -> Option<RenameEffect> {
-        None
-    }
+    fn renaming(&self, before: &dyn AnySettings) -> Option<RenameEffect>;
 
     /// The pairs of an earlier and a present fence (a rule's entry that names a resource) that may give one request
     /// different names. The earlier fences are those of `before`, or with `None` those of all earlier rules.
-    #[doc(hidden)]
-    fn renamed_fences(&self, _before: Option<&dyn AnySettings>) -> Vec<FenceRename> {
-        Vec::new()
-    }
+    fn renamed_fences(&self, before: Option<&dyn AnySettings>) -> Vec<FenceRename>;
 
     /// Takes over the resource names of these earlier settings now, before the gate is created.
-    #[doc(hidden)]
-    fn inherit(&self, _before: &[&dyn AnySettings]) {}
+    fn inherit(&self, before: &[&dyn AnySettings]);
 
     /// Takes over the resource names from the settings of an earlier run or another gate. This gate may exist already.
-    #[doc(hidden)]
-    fn recall(&self, _earlier: &dyn AnySettings) {}
+    fn recall(&self, earlier: &dyn AnySettings);
 
     /// Sets other spellings of resource names, such as `order/007` for `order/7`. Until the rename ends, a request for
     /// one of these resources is also fenced under its other spellings.
-    #[doc(hidden)]
-    fn set_spellings(&self, _by_resource: HashMap<String, Vec<String>>) {}
+    fn set_spellings(&self, by_resource: HashMap<String, Vec<String>>);
 
     /// See [`AnyGate::keeps_old_names`].
-    #[doc(hidden)]
-    fn keeps_old_names(&self) -> bool {
-        false
-    }
+    fn keeps_old_names(&self) -> bool;
 
     /// `s3.domains`, if the listener has the key `s3`.
-    #[doc(hidden)]
-    fn s3_domains(&self) -> Option<Vec<String>> {
-        None
-    }
+    fn s3_domains(&self) -> Option<Vec<String>>;
 
     /// The description of the present rules, followed by those of the earlier rules whose names are kept. `describe`
     /// builds the first description, and is called only once.
-    #[doc(hidden)]
-    fn descriptions(&self, describe: &dyn Fn() -> String) -> Vec<Arc<str>> {
-        vec![describe().into()]
-    }
+    fn descriptions(&self, describe: &dyn Fn() -> String) -> Vec<Arc<str>>;
 
     /// A function that parses another configuration into settings of the same protocol.
-    #[doc(hidden)]
-    fn reader(&self) -> fn(&str) -> Option<Box<dyn AnySettings>> {
-        |_| None
-    }
+    fn parser(&self) -> SettingsParser;
 
     /// Whether the rules could stop a write that those of `before` let through.
-    fn is_stricter_than(&self, _before: &dyn AnySettings) -> bool {
-        true
-    }
+    fn is_stricter_than(&self, before: &dyn AnySettings) -> bool;
 
     /// See [`Protocol::credentials`].
     fn credentials(&self) -> Option<Arc<dyn WatchedFiles>>;
 
     /// See [`Protocol::records_sessions`].
-    #[doc(hidden)]
-    fn records_sessions(&self) -> bool {
-        false
-    }
+    fn records_sessions(&self) -> bool;
 
     /// See [`Protocol::proves_alone`].
-    #[doc(hidden)]
-    fn proves_alone(&self) -> bool {
-        false
-    }
+    fn proves_alone(&self) -> bool;
 
     /// The settings, for a downcast to the protocol's own type.
     fn as_any(&self) -> &dyn Any;
@@ -156,7 +103,7 @@ pub(crate) type SettingsParser = fn(&str) -> Option<Box<dyn AnySettings>>;
 /// A gate of any protocol.
 pub trait AnyGate: Any + Debug + Send + Sync {
     /// Creates the listener's part for one core.
-    fn part(self: Arc<Self>) -> Box<dyn CoreListener>;
+    fn core_listener(self: Arc<Self>) -> Box<dyn CoreListener>;
     /// Whether requests are also fenced under the resource names of earlier configurations.
     fn keeps_old_names(&self) -> bool;
     /// Each rule with its counters. `None` stands for the requests that no rule matches.
@@ -166,73 +113,39 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     /// # Errors
     /// The query is invalid. The text says why.
     fn explain(&self, query: &ExplainQuery) -> Result<String, String>;
-    /// See [`Protocol::explain_with_body`].
-    #[doc(hidden)]
-    fn explain_with_body(&self, _: &ExplainQuery, _body: &[u8]) -> Result<String, String> {
-        Err(NO_BODY.into())
-    }
     /// See [`Protocol::probe`].
     fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), UpstreamProbeError>> + Send>>;
-    /// See [`Protocol::try_login`]. [`AnyGate::finding`] reports a failure until a later attempt succeeds.
-    #[doc(hidden)]
-    fn try_login(&self) -> Pin<Box<dyn Future<Output = OwnLoginStatus> + Send + '_>> {
-        Box::pin(async { OwnLoginStatus::Absent })
-    }
+    /// See [`Protocol::try_login`]. [`AnyGate::upstream_status`] reports a failure until a later attempt succeeds.
+    fn try_login(&self) -> Pin<Box<dyn Future<Output = OwnLoginStatus> + Send + '_>>;
     /// Which of the gate's servers is the primary, as far as it knows. `None` if it doesn't poll them.
-    #[doc(hidden)]
-    fn finding(&self) -> Option<UpstreamStatus> {
-        None
-    }
+    fn upstream_status(&self) -> Option<UpstreamStatus>;
     /// The state of the gate's connections to the backend, for the metrics.
-    #[doc(hidden)]
-    fn upstream_levels(&self) -> Option<UpstreamLevels> {
-        None
-    }
+    fn upstream_levels(&self) -> UpstreamLevels;
     /// The requests that the listener has observed, refused or left unmatched.
-    #[doc(hidden)]
-    fn traffic(&self) -> Option<ListenerTraffic> {
-        None
-    }
+    fn traffic(&self) -> ListenerTraffic;
     /// Clears the record that [`AnyGate::traffic`] returns.
-    #[doc(hidden)]
-    fn reset_traffic(&self) {}
+    fn reset_traffic(&self);
     /// Makes all gates forget which servers were older and newer primaries. It blocks the thread. `None` if the
     /// listener has a single server.
-    #[doc(hidden)]
-    fn forget_primary(&self) -> Option<Result<(), String>> {
-        None
-    }
+    fn forget_primary(&self) -> Option<Result<(), String>>;
     /// See [`Protocol::prove`].
-    #[doc(hidden)]
-    fn prove<'a>(&'a self, _orphans: &'a [Arc<OrphanedSession>]) -> ProofFuture<'a> {
-        Box::pin(std::future::ready(Vec::new()))
-    }
+    fn prove<'a>(&'a self, orphans: &'a [Arc<OrphanedSession>]) -> ProofFuture<'a>;
     /// Is called on a gate that a reload has replaced or removed. Ends this gate's sessions that could bypass the rules
     /// of the gates `others`, and returns their number. `latest` is the current gate of its listener, if there is one.
-    fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _others: &[&dyn AnyGate]) -> usize {
-        0
-    }
+    fn end_outdated_sessions(&self, latest: Option<&dyn AnyGate>, others: &[&dyn AnyGate]) -> usize;
     /// Compares the rules with those of an earlier gate in advance. That gate's sessions will need the result, and
     /// computing it then would block their core.
-    fn prepare_for_sessions_of(&self, _earlier: &dyn AnyGate) {}
+    fn prepare_for_sessions_of(&self, earlier: &dyn AnyGate);
     /// Gives a new gate access to the gates of the other listeners.
-    fn join(&self, _siblings: &Arc<SiblingGates>) {}
+    fn join(&self, siblings: &Arc<SiblingGates>);
     /// Ends the sessions that can't move to `latest`, because it leads to another server. Returns their number.
-    #[doc(hidden)]
-    fn end_stranded_sessions(&self, _latest: &dyn AnyGate) -> usize {
-        0
-    }
+    fn end_stranded_sessions(&self, latest: &dyn AnyGate) -> usize;
     /// Whether a write may still be under way that this gate's rules let through, but that stricter rules could have
     /// stopped. The stricter rules are those of the gates last passed to [`AnyGate::end_outdated_sessions`].
-    #[doc(hidden)]
-    fn has_overruled_work(&self) -> bool {
-        false
-    }
+    fn has_overruled_work(&self) -> bool;
     /// How many sessions have unfenced commands running at the store that could bypass the rules of the gates last
     /// passed to [`AnyGate::end_outdated_sessions`].
-    fn loose_sessions(&self) -> usize {
-        0
-    }
+    fn loose_sessions(&self) -> usize;
 }
 
 pub(super) type ProofFuture<'a> = Pin<Box<dyn Future<Output = Vec<proof::ProbeFinding>> + Send + 'a>>;

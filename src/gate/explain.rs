@@ -21,11 +21,21 @@ pub struct ExplainQuery {
     pub token: Option<String>,
     /// Header fields, as `Name: value`. Protocols without fields take `Fencing-Lock` and `Fencing-Tokens` from here.
     pub fields: Vec<String>,
+    /// The body, for HTTP.
+    pub body: Option<Vec<u8>>,
     /// The client's address.
     pub from: IpAddr,
 }
 
 impl ExplainQuery {
+    /// Fails if the query has a body, for a protocol whose requests have none.
+    pub(crate) fn refuse_body(&self) -> Result<(), String> {
+        match self.body {
+            Some(_) => Err("a body is only for a listener that speaks HTTP; leave it out".into()),
+            None => Ok(()),
+        }
+    }
+
     /// Reads the client's locks from the `Fencing-` fields, for a protocol that has no header fields. `None` if there
     /// are other fields.
     pub(crate) fn labels(&self) -> Option<TokenLabels> {
@@ -66,7 +76,7 @@ impl ExplainOutput {
 
     /// Adds the resources and tokens of a session. `unread` is a token that the rule could not read.
     pub fn add_claims(&mut self, scratch: &RuleScratch, unread: Option<&str>) {
-        for claim in scratch.claims() {
+        for claim in scratch.claims.all() {
             let token = claim
                 .token
                 .map(|token| format!("{} ({})", claim.format.show(token), claim.format.as_str()));
@@ -168,8 +178,6 @@ impl ExplainOutput {
 /// Is appended to the refusal that the listener would give if it were enforcing.
 const OBSERVED_BY_LISTENER: &str =
     "; the listener only observes: this is counted and logged, and it goes through";
-
-pub(super) const NO_BODY: &str = "a body is only for a listener that speaks HTTP; leave it out";
 
 /// The unit of work that a verdict is about. It selects the wording.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -64,7 +64,7 @@ use crate::config::{
     self, CheckedListener, ConfigReader, ConfigSection, KeyMap, ListenerConfig, ProtocolEntry,
 };
 use crate::decide::proof::{OrphanedSession, ProbeFinding};
-use crate::decide::rules::{RuleList, RuleMode, take_over_all};
+use crate::decide::rules::{RuleList, RuleMode, S3Domains, take_over};
 use crate::marks::keeper::{CurrentKeeper, WaitLimit};
 use crate::net::WatchedFiles;
 use crate::observe::recent::traffic::TrafficRecorder;
@@ -102,10 +102,8 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// A short description of the protocol, for the configuration reference.
     const ABOUT: &'static str;
     /// Whether a listener's backend can be several servers, of which [`Protocol::search`] finds the primary.
-    #[doc(hidden)]
     const FAILS_OVER: bool = false;
     /// Whether the rules see a session only when it begins, and not its requests.
-    #[doc(hidden)]
     const JUDGES_SESSIONS_ONCE: bool = false;
     /// The configuration keys of a listener, as they are read from the file.
     type Keys: ConfigSection;
@@ -130,6 +128,11 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         None
     }
 
+    /// `s3.domains`, if the listener has the key `s3`.
+    fn s3_domains(_settings: &Self::Settings) -> Option<&S3Domains> {
+        None
+    }
+
     /// Describes for people what the gate would do with a request.
     ///
     /// # Errors
@@ -139,20 +142,6 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         settings: &Self::Settings,
         query: &ExplainQuery,
     ) -> Result<String, String>;
-
-    /// [`Protocol::explain`] for a request with a body.
-    ///
-    /// # Errors
-    /// The query is invalid. The text says why.
-    #[doc(hidden)]
-    fn explain_with_body(
-        _: &ListenerConfig,
-        _: &Self::Settings,
-        _: &ExplainQuery,
-        _body: &[u8],
-    ) -> Result<String, String> {
-        Err(explain::NO_BODY.into())
-    }
 
     /// Creates one core's state for a gate.
     fn core(gate: &Gate<Self>) -> Self::Core;
@@ -166,7 +155,6 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     ) -> impl Future<Output = ()> + Send;
 
     /// Tells a client that the listener's `allow` doesn't include its address, and closes the connection.
-    #[doc(hidden)]
     fn refuse_host(
         _settings: &Self::Settings,
         host: RefusedHost,
@@ -181,25 +169,21 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     }
 
     /// Logs in as the gate's own user, and checks its rights. It changes nothing at the backend.
-    #[doc(hidden)]
     fn try_login(_gate: &Gate<Self>) -> impl Future<Output = OwnLoginStatus> + Send {
         async { OwnLoginStatus::Absent }
     }
 
     /// The task that polls the listener's servers to find the primary. `None` if the gate can't poll them.
-    #[doc(hidden)]
     fn search(_search_handle: SearchHandle, _settings: &Self::Settings) -> Option<PrimarySearch> {
         None
     }
 
     /// Whether the gate records each backend session before its first fenced write, so that it can be found later.
-    #[doc(hidden)]
     fn records_sessions(_settings: &Self::Settings) -> bool {
         false
     }
 
     /// Whether the gate can probe the store for sessions without a client's login, as [`Protocol::prove`] must.
-    #[doc(hidden)]
     fn proves_alone(_settings: &Self::Settings) -> bool {
         false
     }
@@ -209,7 +193,6 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     ///
     /// The call need not wait for a session to end, because it is repeated while one is alive. It runs on a thread that
     /// serves no clients, and is dropped after `PROOF_MAX`.
-    #[doc(hidden)]
     fn prove(
         _gate: &Gate<Self>,
         orphans: &[Arc<OrphanedSession>],
@@ -312,12 +295,12 @@ impl<P: Protocol> Gate<P> {
     ) -> Gate<P> {
         let rules = P::rules(&settings);
         if !context.forget_old_names && !before.is_empty() {
-            take_over_all(&**rules, before.iter().map(|before| P::rules(&before.settings)));
+            take_over(&**rules, before.iter().map(|before| P::rules(&before.settings)));
         }
         let metrics = &context.metrics;
         let decisions = |rule: &str, mode: RuleMode| metrics.decisions(&listener.name, rule, mode.as_str());
         let by_rule = rules.terms().map(|rule| decisions(&rule.name, rule.mode));
-        let unmatched = (!rules.take_all()).then(|| decisions("", listener.mode()));
+        let unmatched = (!rules.take_all()).then(|| decisions("", listener.mode));
         let slots_before = before
             .first()
             .map(|before| (&before.listener.upstream, &before.slots));

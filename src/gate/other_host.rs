@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::{Gate, LoginFailure, Protocol};
 use crate::wire::destination::PrefaceResponse;
-use crate::wire::preface;
+use crate::wire::preface::{self, PrefaceStatus};
 use crate::wire::refusal::HOST_NOT_ALLOWED;
 
 /// The connection of a host that may not connect.
@@ -83,8 +83,10 @@ impl RefusedHost {
     /// line (the preface), and names a destination. Any other client would mistake a response for the store's.
     pub(crate) async fn respond_to_preface(self) -> io::Result<()> {
         self.respond(|host, start| {
-            let (_, extras) = preface::parse_with_extras(start, FIRST_READ_BYTES).ok()?;
-            extras.destination?;
+            let PrefaceStatus::Whole(line, _) = preface::parse(start, FIRST_READ_BYTES).ok()? else {
+                return None;
+            };
+            line.destination?;
             Some(PrefaceResponse::Refused(host.text()).line().into())
         })
         .await

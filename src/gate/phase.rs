@@ -123,11 +123,6 @@ impl ListenerPhase {
         self.closing.notified()
     }
 
-    /// Waits for [`ListenerPhase::drain`].
-    pub async fn drained(&self) {
-        self.until(ListenerPhase::is_draining).await;
-    }
-
     /// Waits for [`ListenerPhase::close`].
     pub async fn closed(&self) {
         self.until(ListenerPhase::is_closed).await;

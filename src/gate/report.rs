@@ -9,7 +9,7 @@ use crate::config::UpstreamUrl;
 use crate::decide::fence::FenceStep;
 use crate::decide::proof::{NoProofReason, ProbeFinding};
 use crate::decide::rules::verdict::{MergedClaim, ObjectionKind, RequestClaims, Verdict};
-use crate::decide::rules::{NearMiss, RuleList, RuleMode, TokenScope};
+use crate::decide::rules::{self, NearMiss, RuleList, RuleMode, TokenScope};
 use crate::marks::keeper::{Keeper, RaiseBlocker};
 use crate::report::{GateReport, PerTransaction, ProofStatus, ReportedResource, ReportedWait, server_id};
 use crate::wire::report::FencingStatus;
@@ -55,7 +55,7 @@ impl<P: Protocol> Gate<P> {
         let keeper = self.current_keeper.get();
         let resource = |claim: MergedClaim<'_>| ReportedResource {
             name: claim.resource.to_owned(),
-            lock: rules.former().guards.name_of(claim.resource),
+            lock: rules.guards().name_of(claim.resource),
             magnitude: keeper
                 .fences
                 .highest_seen(claim.resource)
@@ -64,9 +64,9 @@ impl<P: Protocol> Gate<P> {
                 .terms()
                 .nth(claim.rule)
                 .is_none_or(|rule| rule.may_pass_without_token())
-                && !rules.former().guards.is_required_for(claim.resource),
+                && !rules.guards().is_required_for(claim.resource),
         };
-        let guards = &rules.former().guards;
+        let guards = &rules.guards();
         // A request for a report has no token and names no lock. Refusals for that reason say nothing about the write.
         let is_caused_by_query = |fault| match fault {
             ObjectionKind::WrongLock => guards.requires_lock_names(),
@@ -100,7 +100,7 @@ impl<P: Protocol> Gate<P> {
                 .zip(miss.why)
                 .map(|(rule, why)| format!("The nearest rule, {rule}, {why}")),
             resources: claims.enforced().map(resource).collect(),
-            has_fences: rules.has_fences(),
+            has_fences: rules::has_fences(&**rules),
             is_standby: !keeper.is_owner(),
             servers: servers.filter_map(id).collect(),
             knows_s3: false,
@@ -113,7 +113,7 @@ impl<P: Protocol> Gate<P> {
             per_transaction: claims
                 .rule()
                 .and_then(|index| rules.terms().nth(index))
-                .filter(|rule| rules.former().scope(rule) == TokenScope::Transaction)
+                .filter(|rule| rule.scope == TokenScope::Transaction)
                 .map(|rule| PerTransaction {
                     passes_without_token: rule.may_pass_without_token(),
                     token_names: Vec::new(),

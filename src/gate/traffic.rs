@@ -22,14 +22,14 @@ pub(super) fn record_for<P: Protocol>(
     let digest = |listener: &ListenerConfig| listener.reload_keys.get().map(|keys| keys.digest);
     let unchanged = replaced.filter(|old| {
         digest(listener).is_some_and(|new| Some(new) == digest(&old.listener))
-            && rules.former().guards == P::rules(&old.settings).former().guards
+            && rules.guards() == P::rules(&old.settings).guards()
     });
     if let Some(old) = unchanged {
         return Arc::clone(&old.traffic);
     }
     replaced.inspect(|old| old.record_start_of_report());
     let names = rules.terms().map(|rule| Arc::clone(&rule.name));
-    Arc::new(TrafficRecorder::new(listener.mode(), names.collect()))
+    Arc::new(TrafficRecorder::new(listener.mode, names.collect()))
 }
 
 impl<P: Protocol> Gate<P> {
@@ -64,9 +64,7 @@ impl<P: Protocol> Gate<P> {
     pub(super) fn traffic_report(&self) -> ListenerTraffic {
         let listener = &self.listener;
         let modes = P::rules(&self.settings).terms().map(|rule| rule.mode);
-        let observes = modes
-            .chain([listener.mode()])
-            .any(|mode| mode == RuleMode::Observe);
+        let observes = modes.chain([listener.mode]).any(|mode| mode == RuleMode::Observe);
         let mut report = ListenerTraffic::new(
             &listener.name,
             listener.protocol,

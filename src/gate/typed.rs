@@ -23,7 +23,7 @@ use crate::base::IdleFlag;
 use crate::config::{self, ListenerConfig};
 use crate::decide::proof::OrphanedSession;
 use crate::decide::rules::{
-    FenceRename, FormerRules, RenameEffect, RuleList, RuleMode, RuleTerms, take_over_all,
+    FenceRename, FormerRules, RenameEffect, RuleList, RuleMode, RuleTerms, take_over,
 };
 use crate::gate::upstream::{OwnLoginStatus, UpstreamProbeError, UpstreamStatus};
 use crate::net::WatchedFiles;
@@ -32,15 +32,6 @@ use crate::observe::{DecisionCounters, UpstreamLevels};
 
 impl<P: Protocol> AnySettings for TypedSettings<P> {
     fn gate(
-        &self,
-        listener: &Arc<ListenerConfig>,
-        context: &GateContext,
-        before: Option<&dyn AnyGate>,
-    ) -> Arc<dyn AnyGate> {
-        self.merged_gate(listener, context, before.as_slice())
-    }
-
-    fn merged_gate(
         &self,
         listener: &Arc<ListenerConfig>,
         context: &GateContext,
@@ -62,17 +53,8 @@ impl<P: Protocol> AnySettings for TypedSettings<P> {
         P::explain(listener, &self.0, query)
     }
 
-    fn explain_with_body(
-        &self,
-        listener: &ListenerConfig,
-        query: &ExplainQuery,
-        body: &[u8],
-    ) -> Result<String, String> {
-        P::explain_with_body(listener, &self.0, query, body)
-    }
-
     fn lock_of(&self, resource: &str) -> Option<String> {
-        P::rules(&self.0).former().guards.name_of(resource)
+        P::rules(&self.0).guards().name_of(resource)
     }
 
     fn renames(&self, before: &dyn AnySettings) -> bool {
@@ -81,7 +63,7 @@ impl<P: Protocol> AnySettings for TypedSettings<P> {
 
     fn renaming(&self, before: &dyn AnySettings) -> Option<RenameEffect> {
         let before = before.as_any().downcast_ref::<P::Settings>()?;
-        Some(FormerRules::renaming(&**P::rules(&self.0), P::rules(before)))
+        Some(P::rules(&self.0).renaming(P::rules(before)))
     }
 
     fn renamed_fences(&self, before: Option<&dyn AnySettings>) -> Vec<FenceRename> {
@@ -98,7 +80,7 @@ impl<P: Protocol> AnySettings for TypedSettings<P> {
 
     fn inherit(&self, before: &[&dyn AnySettings]) {
         let before = before.iter().filter_map(|one| one.as_any().downcast_ref());
-        take_over_all(&**P::rules(&self.0), before.map(P::rules));
+        take_over(&**P::rules(&self.0), before.map(P::rules));
     }
 
     fn descriptions(&self, describe: &dyn Fn() -> String) -> Vec<Arc<str>> {
@@ -123,10 +105,10 @@ impl<P: Protocol> AnySettings for TypedSettings<P> {
     }
 
     fn s3_domains(&self) -> Option<Vec<String>> {
-        Some(P::rules(&self.0).former().s3.as_ref()?.names())
+        Some(P::s3_domains(&self.0)?.names())
     }
 
-    fn reader(&self) -> SettingsParser {
+    fn parser(&self) -> SettingsParser {
         |text| {
             let (mut config, _warnings) = config::parse("", text, &|_| None, &[&entry::<P>()]).ok()?;
             Some(config.listeners.pop()?.settings)
@@ -160,7 +142,7 @@ impl<P: Protocol> AnySettings for TypedSettings<P> {
 pub(super) struct TypedSettings<P: Protocol>(pub(super) Arc<P::Settings>);
 
 impl<P: Protocol> AnyGate for Gate<P> {
-    fn part(self: Arc<Self>) -> Box<dyn CoreListener> {
+    fn core_listener(self: Arc<Self>) -> Box<dyn CoreListener> {
         Box::new(TypedCoreListener {
             current_gate: CurrentGate::new(self),
             replaced: Mutex::default(),
@@ -175,10 +157,6 @@ impl<P: Protocol> AnyGate for Gate<P> {
 
     fn explain(&self, query: &ExplainQuery) -> Result<String, String> {
         P::explain(&self.listener, &self.settings, query)
-    }
-
-    fn explain_with_body(&self, query: &ExplainQuery, body: &[u8]) -> Result<String, String> {
-        P::explain_with_body(&self.listener, &self.settings, query, body)
     }
 
     fn keeps_old_names(&self) -> bool {
@@ -200,16 +178,16 @@ impl<P: Protocol> AnyGate for Gate<P> {
         })
     }
 
-    fn finding(&self) -> Option<UpstreamStatus> {
+    fn upstream_status(&self) -> Option<UpstreamStatus> {
         self.primary_tracker.as_ref()?.status()
     }
 
-    fn upstream_levels(&self) -> Option<UpstreamLevels> {
-        Some(self.slots.levels())
+    fn upstream_levels(&self) -> UpstreamLevels {
+        self.slots.levels()
     }
 
-    fn traffic(&self) -> Option<ListenerTraffic> {
-        Some(self.traffic_report())
+    fn traffic(&self) -> ListenerTraffic {
+        self.traffic_report()
     }
 
     fn reset_traffic(&self) {

@@ -18,12 +18,6 @@ use tokio::time::timeout;
 /// The process ids of the helpers that run now. Only this module waits for these child processes.
 static HELPER_PIDS: Mutex<Vec<u32>> = Mutex::new(Vec::new());
 
-/// The process id of the running helper, or 0 if none runs. Of several helpers, it names the newest.
-#[must_use]
-pub fn helper_pid() -> u32 {
-    HELPER_PIDS.lock().last().copied().unwrap_or(0)
-}
-
 /// Whether this child process is a helper, which only this module may wait for.
 pub(crate) fn is_helper(id: u32) -> bool {
     HELPER_PIDS.lock().contains(&id)

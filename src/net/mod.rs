@@ -254,7 +254,7 @@ impl NetStream {
                 syscalls::send(socket, &bytes[..len])
             }),
             StreamTransport::Unix(socket) => socket.try_write(bytes),
-            StreamTransport::Tls(session) => session.try_write_within(bytes, window),
+            StreamTransport::Tls(session) => session.try_write(bytes, window),
         }
     }
 

@@ -145,11 +145,7 @@ impl TlsSession {
         self.sealed
     }
 
-    pub fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.try_write_within(bytes, None)
-    }
-
-    pub(super) fn try_write_within(
+    pub(super) fn try_write(
         &mut self,
         bytes: &[u8],
         window: Option<&ReceiveWindow>,

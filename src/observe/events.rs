@@ -58,7 +58,7 @@ struct EventRing {
     /// The number of the next event; the first is 1.
     next: u64,
     /// The latest events, without a gap.
-    kept: VecDeque<(Arc<GateEvent>, EventRemarks)>,
+    kept: VecDeque<Arc<GateEvent>>,
     /// From this number on, the numbering has no gaps. Before it, events may have been dropped without a number.
     counted_from: u64,
     subscriber_count: usize,
@@ -176,8 +176,9 @@ impl EventBus {
             sequence: state.next,
             at_ms: wall_ms(),
             what: kind,
+            remarks: remarks.clone(),
         };
-        state.kept.push_back((Arc::new(event), remarks.clone()));
+        state.kept.push_back(Arc::new(event));
         state.next += 1;
         wakers.extend(state.waiting.drain(..).map(|(_, waker)| waker));
     }
@@ -334,7 +335,7 @@ mod tests {
         assert_eq!(received(&mut follower).len() as u32, REFUSALS_PER_SECOND_MAX);
         begin(None);
         assert_eq!(received(&mut follower).len(), 1);
-        let last = events.0.state.lock().kept.back().unwrap().0.what.clone();
+        let last = events.0.state.lock().kept.back().unwrap().what.clone();
         assert_eq!(last, GateEventKind::LeftOut { refusals: 5 });
         refuse(&events);
         assert_eq!(received(&mut follower).len(), 1, "the next second has room");

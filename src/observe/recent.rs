@@ -36,15 +36,8 @@ pub struct RecentActivity {
     pub since_ms: u64,
     /// The hasher's key is secret, so a client can't make two entries collide.
     hasher: RandomState,
-    refusals: Mutex<FairMap<(RepeatedRefusal, EventRemarks)>>,
-    timelines: Mutex<FairMap<TimelineWithRaisers>>,
-}
-
-/// A timeline, and for each of its hand-overs the details of the client that has raised the mark.
-#[derive(Clone, Debug)]
-pub(crate) struct TimelineWithRaisers {
-    pub(crate) timeline: Arc<MarkTimeline>,
-    pub(crate) raisers: Arc<Vec<RaiserInfo>>,
+    refusals: Mutex<FairMap<RepeatedRefusal>>,
+    timelines: Mutex<FairMap<Arc<MarkTimeline>>>,
 }
 
 /// Repeated refusals of one client. They agree in rule, reason, resource, token, and the client's self-description.
@@ -60,6 +53,8 @@ pub struct RepeatedRefusal {
     pub last_ms: u64,
     /// The first of these refusals since the highest token last changed.
     pub example: Arc<RefusalExample>,
+    /// The remarks on the latest of them.
+    pub remarks: EventRemarks,
 }
 
 /// One refusal that stands for its repetitions.
@@ -86,39 +81,17 @@ impl Default for RecentActivity {
 
 impl RecentActivity {
     /// All refusals that are kept, in no order.
-    #[must_use]
-    pub fn refusals(&self) -> Vec<RepeatedRefusal> {
-        self.refusals
-            .lock()
-            .values()
-            .map(|(one, _)| one.clone())
-            .collect()
-    }
-
-    pub(crate) fn refusals_with_remarks(&self) -> Vec<(RepeatedRefusal, EventRemarks)> {
+    pub(crate) fn refusals(&self) -> Vec<RepeatedRefusal> {
         self.refusals.lock().values().cloned().collect()
     }
 
     /// All timelines that are kept, in no order.
-    #[must_use]
-    pub fn timelines(&self) -> Vec<Arc<MarkTimeline>> {
-        self.timelines_with_raisers()
-            .into_iter()
-            .map(|one| one.timeline)
-            .collect()
-    }
-
-    pub(crate) fn timelines_with_raisers(&self) -> Vec<TimelineWithRaisers> {
+    pub(crate) fn timelines(&self) -> Vec<Arc<MarkTimeline>> {
         self.timelines.lock().values().cloned().collect()
     }
 
     /// The timeline of a resource, if it is kept.
-    #[must_use]
-    pub fn timeline(&self, resource: &str) -> Option<Arc<MarkTimeline>> {
-        self.timeline_with_raisers(resource).map(|one| one.timeline)
-    }
-
-    pub(crate) fn timeline_with_raisers(&self, resource: &str) -> Option<TimelineWithRaisers> {
+    pub(crate) fn timeline(&self, resource: &str) -> Option<Arc<MarkTimeline>> {
         let key = self.hasher.hash_one(resource);
         self.timelines.lock().get(key).cloned()
     }
@@ -148,11 +121,12 @@ impl RecentActivity {
             first_ms: now_ms,
             last_ms: now_ms,
             example: RefusalExample::of(refusal),
+            remarks: EventRemarks::default(),
         };
-        let (kept, kept_remarks) = refusals.touch(id, share, || (new(), EventRemarks::default()));
+        let kept = refusals.touch(id, share, new);
         // Keep the latest remarks, because they can change. For example, the advice that a mere read has raised the
         // mark no longer applies once that reader has written.
-        kept_remarks.clone_from(remarks);
+        kept.remarks.clone_from(remarks);
         kept.count += 1;
         kept.last_ms = kept.last_ms.max(now_ms);
         let has_new_cause = refusal.detail.starts_with(TOKENS_WENT_BACK_DETAIL)
@@ -167,10 +141,14 @@ impl RecentActivity {
         let text = |token| BoundedText::of(raise.format.show(token));
         let by = raise.by;
         let drained = raise.drained;
-        let cause = HandOverCause::Raise { by, drained };
+        let cause = HandOverCause::Raise {
+            by,
+            drained,
+            raiser: raiser.clone(),
+        };
         let token = text(raise.token);
         let before = raise.before.map(text);
-        self.keep(raise.resource, token, before, cause, raiser.clone());
+        self.record_hand_over(raise.resource, token, before, cause);
     }
 
     /// Keeps a change of a mark from `before` to `token`.
@@ -180,17 +158,6 @@ impl RecentActivity {
         token: BoundedText,
         before: Option<BoundedText>,
         cause: HandOverCause,
-    ) {
-        self.keep(resource, token, before, cause, RaiserInfo::default());
-    }
-
-    fn keep(
-        &self,
-        resource: &str,
-        token: BoundedText,
-        before: Option<BoundedText>,
-        cause: HandOverCause,
-        raiser: RaiserInfo,
     ) {
         // A full `FairMap` evicts from its largest share. The first marks of resources count towards a separate share,
         // so that a flood of new names doesn't evict the real hand-overs.
@@ -203,16 +170,8 @@ impl RecentActivity {
             cause,
         };
         let mut timelines = self.timelines.lock();
-        let kept = timelines.touch(key, share, || TimelineWithRaisers {
-            timeline: Arc::new(MarkTimeline::new(resource)),
-            raisers: Arc::new(Vec::with_capacity(1)),
-        });
-        Arc::make_mut(&mut kept.timeline).push(hand_over);
-        let raisers = Arc::make_mut(&mut kept.raisers);
-        if raisers.len() == kept.timeline.hand_overs.len() {
-            raisers.remove(0);
-        }
-        raisers.push(raiser);
+        let kept = timelines.touch(key, share, || Arc::new(MarkTimeline::new(resource)));
+        Arc::make_mut(kept).push(hand_over);
     }
 }
 

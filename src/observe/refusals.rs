@@ -152,11 +152,7 @@ impl RefusalLogLimiter {
 
 impl Metrics {
     /// Reports a refusal in the log and as an event.
-    pub fn refusal(&self, refusal: RefusalDetails<'_>) {
-        self.refusal_with(refusal, &EventRemarks::default());
-    }
-
-    pub(crate) fn refusal_with(&self, refusal: RefusalDetails<'_>, remarks: &EventRemarks) {
+    pub(crate) fn refusal(&self, refusal: RefusalDetails<'_>, remarks: &EventRemarks) {
         if self.refusals.lock().logs_in_full(&refusal, Instant::now()) {
             log_in_full(&refusal, remarks);
         }
@@ -164,17 +160,13 @@ impl Metrics {
         self.events.refusal(refusal, remarks);
     }
 
-    /// Reports a mark that has become durable, in the log and as an event.
-    pub fn raise(&self, raise: RaiseDetails<'_>) {
-        self.raise_by(raise, &RaiserInfo::default());
-    }
-
     /// From now on the log writes at most so many raises in a second, and counts the others.
     pub(crate) fn limit_raises(&self, per_second_max: usize) {
         self.raises.lock().per_second_max = Some(u32::try_from(per_second_max).unwrap_or(u32::MAX));
     }
 
-    pub(crate) fn raise_by(&self, raise: RaiseDetails<'_>, raiser: &RaiserInfo) {
+    /// Reports a mark that has become durable, in the log and as an event.
+    pub(crate) fn raise(&self, raise: RaiseDetails<'_>, raiser: &RaiserInfo) {
         let remarks = EventRemarks::of(raiser);
         let shown = |token| tracing::field::display(raise.format.show(token));
         let mut raises = self.raises.lock();

@@ -165,7 +165,7 @@ pub(crate) struct RaiserInfo {
     pub(crate) read: bool,
 }
 
-/// Extra details of a raise or a refusal. They are separate because the public event types can't get more fields.
+/// What is known about the clients behind a raise or a refusal.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct EventRemarks {
     /// The statement of the client that has raised the mark, or was refused.

@@ -120,7 +120,7 @@ impl RulesProposal {
         occasion: AgreementOccasion,
     ) -> RulesProposal {
         let listeners = config.listeners.iter();
-        let parsers = listeners.map(|one| (one.listener.protocol, one.settings.reader()));
+        let parsers = listeners.map(|one| (one.listener.protocol, one.settings.parser()));
         RulesProposal {
             own,
             parsers: parsers.collect(),
@@ -298,8 +298,7 @@ impl GateComparison<'_> {
     /// before the rename is known only under those names. A starting gate normally reads them from etcd
     /// (`naming_entries.rs`). But very large rules may not be saved there.
     fn lacks_names_of(&self, mine: &DeclaredListener, its: &DeclaredListener) -> bool {
-        let are_stored =
-            its.earlier.iter().all(|digest| self.list(its, digest).is_ok());
+        let are_stored = its.earlier.iter().all(|digest| self.list(its, digest).is_ok());
         !its.earlier.is_empty() && mine.earlier.is_empty() && !are_stored && !self.keeps_names_of(its, mine)
     }
 
@@ -377,7 +376,10 @@ impl GateComparison<'_> {
 /// make it impossible to change a lock one gate at a time.
 fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), AgreementError> {
     let entries = |listeners: &[DeclaredListener]| -> Vec<LockNames> {
-        let locks = listeners.iter().take(1).flat_map(|listener| &listener.parsing.locks);
+        let locks = listeners
+            .iter()
+            .take(1)
+            .flat_map(|listener| &listener.parsing.locks);
         locks
             .filter_map(|[resource, lock]| LockNames::parse(resource, lock).ok())
             .collect()

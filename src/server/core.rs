@@ -200,7 +200,7 @@ async fn run(mut messages: mpsc::UnboundedReceiver<CoreMessage>, connections: &A
                     clients.insert(client.task.id(), client);
                 }
                 Some(CoreMessage::Open(id, gate)) => {
-                    let local = LocalListener { part: gate.part(), clients: 0, stopped_accepting_at: None };
+                    let local = LocalListener { part: gate.core_listener(), clients: 0, stopped_accepting_at: None };
                     listeners.insert(id, local);
                 }
                 Some(CoreMessage::Replace(id, gate)) => {

@@ -221,15 +221,15 @@ fn other_keys(
     let durations: BTreeSet<_> = configured
         .fences
         .iter()
-        .filter_map(|(_, fence)| Some((fence.shape.as_str(), fence.shape.forget_after?)))
+        .filter_map(|(_, fence)| Some((fence.shape.as_str(), fence.forget_after?)))
         .collect();
     let forgetting =
         (!durations.is_empty()).then(|| ("forget_after", json!(digest_of(&json!(durations).to_string()))));
     // A key that is missing here has its default.
-    let added = &configured.listener.added;
+    let if_set = |key: &'static str, word: &str| (shown[key] == word).then(|| (key, json!(word)));
     let in_use = [
-        added.keeps_slashes.then(|| ("encoded_slashes", json!("keep"))),
-        added.allows_override.then(|| ("method_override", json!("allow"))),
+        if_set("encoded_slashes", "keep"),
+        if_set("method_override", "allow"),
         (!required.is_empty()).then(|| ("required", json!(digest_of(&json!(required).to_string())))),
     ];
     all.into_iter()
@@ -315,6 +315,8 @@ impl DeclaredRules {
                     false => format.copied().unwrap_or_default(),
                 },
                 fold_case: names.fold_case,
+                max_step: None,
+                forget_after: None,
             }
         })
     }

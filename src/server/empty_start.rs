@@ -81,7 +81,7 @@ fn warn(store: &LedgerConfig) {
         tracing::error!("{}", record::NEW_STORE);
     }
     match store {
-        LedgerConfig::File { path } => {
+        LedgerConfig::File { path, .. } => {
             let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
             tracing::warn!(folder = %folder.display(), "{}", record::NEW_STORE);
         }

@@ -122,8 +122,8 @@ pub fn open(
     let longest = SettleAfter::new(on_pause.settle_after(config));
     let settle_after = longest.get();
     let (marks, ledger, found) = match &config.store {
-        LedgerConfig::Etcd(store) => return open_etcd(store, config, longest, metrics),
-        LedgerConfig::File { path } => {
+        LedgerConfig::Etcd(store) => return open_etcd(store, longest, metrics),
+        LedgerConfig::File { path, .. } => {
             open_file(path, &TokenKinds::of(config.fences()), settle_after, metrics)?
         }
         LedgerConfig::Memory => {
@@ -134,7 +134,7 @@ pub fn open(
         }
     };
     let metadata_lists = match &config.store {
-        LedgerConfig::File { path } => MetadataStore::in_folder(path),
+        LedgerConfig::File { path, .. } => MetadataStore::in_folder(path),
         LedgerConfig::Etcd(_) | LedgerConfig::Memory => MetadataStore::in_memory(),
     };
     if let Err(error) = metadata_lists.all() {
@@ -163,7 +163,7 @@ pub fn open(
         .events
         .ownership(InstanceRole::Active, "the marks belong to this gate alone");
     Ok(OpenedLedger {
-        current_keeper: CurrentKeeper::of_ledger(keeper, Arc::new(metadata_lists), EtcdHealth::default()),
+        current_keeper: CurrentKeeper::new(keeper, Arc::new(metadata_lists), EtcdHealth::default()),
         shared: None,
         settle_after: longest,
     })
@@ -171,19 +171,19 @@ pub fn open(
 
 /// Refuses a folder that doesn't have the marks of `store.id`. It changes nothing in the folder.
 pub(crate) fn check_folder(config: &GateConfig) -> Result<(), ServerError> {
-    let (LedgerConfig::File { path }, Some(id)) = (&config.store, config.marks_id()) else {
+    let LedgerConfig::File { path, id: Some(id) } = &config.store else {
         return Ok(());
     };
     let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
     let found = FoundId::in_folder(path).map_err(|error| metadata_error(&error))?;
     let checked = MarksId::new(id).check(found);
-    checked.map_err(|wrong| ServerError::OtherKinds(format!("{}: {wrong}", folder.display())))
+    checked.map_err(|wrong| ServerError::UnfitMarks(format!("{}: {wrong}", folder.display())))
 }
 
 /// The error for a gate that can't read its metadata lists, or whose rules don't fit them. Such a gate doesn't serve
 /// (S14 in `contributing/design.md`).
 pub(super) fn metadata_error(error: &impl std::error::Error) -> ServerError {
-    ServerError::OtherKinds(error.to_string())
+    ServerError::UnfitMarks(error.to_string())
 }
 
 fn open_file(
@@ -198,7 +198,7 @@ fn open_file(
     let mut marks = LoadedMarks::default();
     let mut incomparable = IncomparableMarks::default();
     let progress = ProgressLine::start("checking and reading the marks", None);
-    let (ledger, found) = FileLedger::open_as(true, path, settle_after, on_commit, &mut |name, mark| {
+    let (ledger, found) = FileLedger::open(path, settle_after, on_commit, &mut |name, mark| {
         progress.advance();
         incomparable.check_mark(kinds, name, mark.format);
         marks.load(name, mark.token)
@@ -207,7 +207,7 @@ fn open_file(
     if let Some(complaint) = incomparable.complaint() {
         // This run has sent nothing, so the ledger keeps the earlier run's flag of a clean or unclean stop.
         ledger.close(found.clean)?;
-        return Err(ServerError::OtherKinds(complaint));
+        return Err(ServerError::UnfitMarks(complaint));
     }
     let folder = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     if !is_new {
@@ -218,7 +218,6 @@ fn open_file(
 
 fn open_etcd(
     store: &EtcdLedgerConfig,
-    config: &GateConfig,
     settle_after: SettleAfter,
     metrics: &Arc<Metrics>,
 ) -> Result<OpenedLedger, ServerError> {
@@ -229,15 +228,9 @@ fn open_etcd(
         .events
         .ownership(InstanceRole::Standby, "it has not owned the marks yet");
     metrics.owner.show();
-    let agent = EtcdAgent::start_in_mode(
-        config.are_all_active(),
-        config.marks_id().map(MarksId::new),
-        settings(store, settle_after.clone()),
-        on_commit,
-        sender,
-    )?;
+    let agent = EtcdAgent::start(settings(store, settle_after.clone()), on_commit, sender)?;
     Ok(OpenedLedger {
-        current_keeper: CurrentKeeper::of_ledger(
+        current_keeper: CurrentKeeper::new(
             Keeper::vacant(Arc::clone(metrics)),
             agent.metadata(),
             agent.health(),
@@ -251,6 +244,8 @@ fn open_etcd(
 pub fn settings(store: &EtcdLedgerConfig, settle_after: SettleAfter) -> EtcdLedgerSettings {
     let secure = store.endpoints.iter().any(|url| url.starts_with("https://"));
     EtcdLedgerSettings {
+        active: store.active,
+        marks_id: store.id.as_deref().map(MarksId::new),
         endpoints: store.endpoints.clone(),
         prefix: store.prefix.clone(),
         owner_ttl: store.owner_ttl,

@@ -248,7 +248,7 @@ impl ListenerSet {
         };
         let gate = configured
             .settings
-            .merged_gate(&configured.listener, &context, predecessors);
+            .gate(&configured.listener, &context, predecessors);
         gate.join(&self.siblings);
         let id = match before {
             Some(open) => {

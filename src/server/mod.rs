@@ -121,7 +121,7 @@ pub enum ServerError {
     /// their metadata lists can't be read; the marks' folder is empty, but there are marks next to the configuration
     /// file; or they are not the marks of `store.id`.
     #[error("{0}")]
-    OtherKinds(String),
+    UnfitMarks(String),
     /// An address can't be listened on.
     #[error("{what} can't listen on {address}: {source}")]
     Bind {
@@ -170,7 +170,7 @@ pub(crate) fn run_with(
     log: LogHandle,
 ) -> Result<(), ServerError> {
     if let Some(why) = missed_marks(&config.store, &source.path) {
-        return Err(ServerError::OtherKinds(why));
+        return Err(ServerError::UnfitMarks(why));
     }
     task::runtime()?.block_on(serve(on_pause, config, source, log))
 }
@@ -178,7 +178,7 @@ pub(crate) fn run_with(
 /// An error text if the configured folder has no marks, but there are marks next to the configuration `file`. The gate
 /// must not start then, because it would begin with empty marks.
 pub(crate) fn missed_marks(store: &LedgerConfig, file: &Path) -> Option<String> {
-    let LedgerConfig::File { path: folder } = store else {
+    let LedgerConfig::File { path: folder, .. } = store else {
         return None;
     };
     let why = config::missed_marks(folder, file)?;

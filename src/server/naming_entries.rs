@@ -182,7 +182,7 @@ impl NamingEntry {
     /// Parses the entry's rules with the protocol of `successor`. `None` if this version can't read them.
     fn settings(&self, successor: &ConfiguredListener) -> Option<Box<dyn AnySettings>> {
         let RulesDescription { list, s3 } = &self.description;
-        let settings = successor.settings.reader()(&list.configuration(s3.as_deref()))?;
+        let settings = successor.settings.parser()(&list.configuration(s3.as_deref()))?;
         settings.descriptions(&|| json!(self.description).to_string());
         Some(settings)
     }

@@ -155,7 +155,7 @@ impl OwnershipFollower {
         }
         let fitting = incomparable
             .complaint()
-            .map(ServerError::OtherKinds)
+            .map(ServerError::UnfitMarks)
             .map_or(Ok(()), Err);
         if let Err(failure) = fitting.and_then(|()| self.start_kill_timer(&ledger)) {
             // This term has sent nothing, so the ledger keeps the earlier owner's flag of a clean or unclean stop.

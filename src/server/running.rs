@@ -181,6 +181,7 @@ impl RunningServer {
             ready: Arc::clone(&ready),
             tls: config.admin.tls.clone(),
             token: config.admin.token.clone(),
+            has_open_reads: config.admin.has_open_reads,
             effective: Arc::clone(&effective),
             gates: Arc::clone(&gates),
             reloads: reload_request,

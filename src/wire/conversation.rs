@@ -32,7 +32,6 @@ pub trait SqlConversation: Clone + Send + Sync {
     ///
     /// # Errors
     /// The server has refused the statement.
-    #[doc(hidden)]
     fn receive_own(&mut self, _bytes: &[u8]) -> Result<usize, MalformedError> {
         Ok(0)
     }
@@ -47,13 +46,11 @@ pub trait SqlConversation: Clone + Send + Sync {
     fn in_transaction(&self) -> bool;
 
     /// Whether it is certain that no part of the last statement is committed, if the client sends nothing more.
-    #[doc(hidden)]
     fn is_aborted(&self) -> bool {
         false
     }
 
     /// Whether the client's last statements were sent ahead of the responses to earlier ones.
-    #[doc(hidden)]
     fn has_batch(&self) -> bool {
         false
     }
@@ -70,21 +67,16 @@ pub trait SqlConversation: Clone + Send + Sync {
     }
 
     /// The message of [`SqlConversation::flush`], if it was not sent yet and only buffered responses are outstanding.
-    #[doc(hidden)]
     fn due_flush(&self) -> Option<&'static [u8]> {
         None
     }
 
     /// Whether a statement may still take effect after its response, for example because an error has ended it in the
     /// middle of its work.
-    #[doc(hidden)]
-    fn is_interrupted(&self) -> bool {
-        false
-    }
+    fn is_interrupted(&self) -> bool;
 
     /// Sets or clears [`SqlConversation::is_interrupted`].
-    #[doc(hidden)]
-    fn set_interrupted(&mut self, _is_interrupted: bool) {}
+    fn set_interrupted(&mut self, is_interrupted: bool);
 
     /// An error message for the client. `None` if the client wouldn't read the message until it has sent more bytes.
     fn error(&self, reason: Reason, text: &str) -> Option<Vec<u8>>;

@@ -1,6 +1,6 @@
 //! The optional end of a *preface*, which is the line `FENCE resource token` that a client sends first on a raw TCP
 //! connection. This end names the node of a cluster that the client wants. The gate then sends one line as its
-//! response, before the backend's bytes. An older gate that doesn't know these words refuses the preface.
+//! response, before the backend's bytes.
 //!
 //! - `TO IP:PORT` asks for that node.
 //! - `ONLY IP:PORT` does the same, for a client that has no other address for this listener.

@@ -15,56 +15,41 @@ use crate::base::TokenLabels;
 const WORD: &[u8; 6] = b"FENCE ";
 
 /// The line's words.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Preface<'a> {
     /// The resource's name.
     pub resource: &'a str,
     /// The token's text; `None` where the line ends before one.
     pub token: Option<&'a str>,
+    /// What the client says about its locks and about itself.
+    pub labels: TokenLabels,
+    /// The node of a cluster that the client asks for.
+    pub destination: Option<PrefaceDestination>,
 }
 
 /// What a connection begins with.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PrefaceStatus<'a> {
     /// A preface, and its length in bytes.
-    With(Preface<'a>, usize),
+    Whole(Preface<'a>, usize),
     /// Perhaps a preface: more bytes are needed.
-    Unclear,
+    Incomplete,
     /// Something else.
-    Otherwise,
+    Absent,
 }
 
 /// Reads the preface that `bytes` begin with. A line of more than `max` bytes is malformed.
 ///
 /// # Errors
 /// [`MalformedError`] for bytes that begin as a preface and can't become one.
-pub fn parse(bytes: &[u8], max: usize) -> Result<PrefaceStatus<'_>, MalformedError> {
-    match parse_with_extras(bytes, max)? {
-        // `parse` can't return a destination. The line is refused, so that the destination is not silently ignored.
-        (_, rest) if rest.destination.is_some() => Err(MALFORMED_PREFACE),
-        (begins, _) => Ok(begins),
-    }
-}
-
-/// The optional parts of a preface, which follow the token.
-#[derive(Default)]
-pub(crate) struct PrefaceExtras {
-    pub(crate) labels: TokenLabels,
-    pub(crate) destination: Option<PrefaceDestination>,
-}
-
-/// Like [`parse`], and also returns the optional parts that follow the token.
-pub(crate) fn parse_with_extras(
-    bytes: &[u8],
-    max: usize,
-) -> Result<(PrefaceStatus<'_>, PrefaceExtras), MalformedError> {
+pub(crate) fn parse(bytes: &[u8], max: usize) -> Result<PrefaceStatus<'_>, MalformedError> {
     if bytes.iter().zip(WORD).any(|(came, wanted)| came != wanted) {
-        return Ok((PrefaceStatus::Otherwise, PrefaceExtras::default()));
+        return Ok(PrefaceStatus::Absent);
     }
     let window = &bytes[..bytes.len().min(max)];
     let Some(end) = memchr::memchr(b'\n', window) else {
         return match bytes.len() < max {
-            true => Ok((PrefaceStatus::Unclear, PrefaceExtras::default())),
+            true => Ok(PrefaceStatus::Incomplete),
             false => Err(MalformedError("the preface is longer than max_header_bytes")),
         };
     };
@@ -80,10 +65,13 @@ pub(crate) fn parse_with_extras(
     let resource = words.next().ok_or(MALFORMED_PREFACE)?;
     let token = words.next();
     let labels = TokenLabels::read(words.map(str::as_bytes)).ok_or(MALFORMED_PREFACE)?;
-    Ok((
-        PrefaceStatus::With(Preface { resource, token }, end + 1),
-        PrefaceExtras { labels, destination },
-    ))
+    let preface = Preface {
+        resource,
+        token,
+        labels,
+        destination,
+    };
+    Ok(PrefaceStatus::Whole(preface, end + 1))
 }
 
 const MALFORMED_PREFACE: MalformedError = MalformedError(
@@ -92,7 +80,7 @@ const MALFORMED_PREFACE: MalformedError = MalformedError(
 
 #[cfg(test)]
 mod tests {
-    use super::{Preface, PrefaceStatus, parse};
+    use super::{PrefaceStatus, parse};
 
     #[test]
     fn a_line_is_read_whole_at_every_split() {
@@ -108,16 +96,15 @@ mod tests {
             for cut in 0..text.len() {
                 assert_eq!(
                     parse(&long[..cut], 64),
-                    Ok(PrefaceStatus::Unclear),
+                    Ok(PrefaceStatus::Incomplete),
                     "{text} {cut}"
                 );
             }
             for cut in text.len()..=long.len() {
-                let preface = Preface { resource, token };
-                assert_eq!(
-                    parse(&long[..cut], 64),
-                    Ok(PrefaceStatus::With(preface, text.len()))
-                );
+                let Ok(PrefaceStatus::Whole(line, len)) = parse(&long[..cut], 64) else {
+                    panic!("{text} {cut}");
+                };
+                assert_eq!((line.resource, line.token, len), (resource, token, text.len()));
             }
         }
     }
@@ -132,7 +119,7 @@ mod tests {
             "FENCE\n",
             "FENCE\ta 1\n",
         ] {
-            assert_eq!(parse(text.as_bytes(), 64), Ok(PrefaceStatus::Otherwise), "{text}");
+            assert_eq!(parse(text.as_bytes(), 64), Ok(PrefaceStatus::Absent), "{text}");
         }
     }
 

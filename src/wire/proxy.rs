@@ -72,19 +72,6 @@ impl<'a> ProxyHeader<'a> {
             Some((kind, value))
         })
     }
-
-    /// The value of the TLV of this kind; `None` if the header has no such TLV.
-    ///
-    /// # Errors
-    /// [`MalformedError`] if the header has two of them.
-    pub fn tlv(&self, kind: u8) -> Result<Option<&'a [u8]>, MalformedError> {
-        let mut found = self.tlvs().filter(|(other, _)| *other == kind);
-        let first = found.next();
-        match found.next() {
-            None => Ok(first.map(|(_, value)| value)),
-            Some(_) => Err(MalformedError("a TLV that the rule reads is there twice")),
-        }
-    }
 }
 
 const TOO_LONG: MalformedError = MalformedError("the header is longer than max_header_bytes");

@@ -1,7 +1,7 @@
 //! Parses the text with which a gate refuses a request. The gate's own clients need this: the commands `fencegate hold`
 //! and `fencegate verify`. A refusal is `REASON: DETAIL`. The reason is for programs, and the detail is for people.
 //!
-//! Four facts have no reason code, and released gates report them only as fixed phrases in the detail. The methods
+//! Four facts have no reason code, so a gate reports them only as fixed phrases in the detail. The methods
 //! `cause_first`, `is_interruption`, `is_token_regression` and `names_a_rule` look for these phrases. No other file does.
 
 use std::fmt;

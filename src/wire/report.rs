@@ -4,8 +4,8 @@
 //!
 //! - A client that names its lock's holder gets a status, [`FencingStatus`], with its ordinary responses.
 //! - A *report query* describes a write without sending it. The gate answers with a report of how it would treat that
-//!   write (`src/report.rs`). The query has no token, so it can't change a resource's highest token, not even at an
-//!   older gate that doesn't know such queries. On the wire it is called a "question".
+//!   write (`src/report.rs`). The query has no token, so it can't change a resource's highest token.
+//!   On the wire it is called a "question".
 //!
 //! | | [`FencingStatus`] | report query | report |
 //! | --- | --- | --- | --- |
@@ -108,7 +108,7 @@ pub(crate) const FENCING_PUSH: &str = ">2\r\n$9\r\nfencegate\r\n+";
 /// The name of PostgreSQL's parameter with the status, and its NUL. MySQL has the same text before the status.
 pub(crate) const FENCING_PARAMETER: &[u8] = b"fencegate.fencing\0";
 
-/// PostgreSQL's startup option for a report query. Older gates would refuse a name that begins with `fencegate.`.
+/// PostgreSQL's startup option for a report query.
 pub(crate) const QUESTION_OPTION: &str = "fencing.question";
 /// MySQL's connection attribute for a report query.
 pub(crate) const QUESTION_ATTRIBUTE: &str = "fencing_question";

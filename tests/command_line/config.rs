@@ -522,7 +522,10 @@ fn a_fence_may_be_named_by_the_path_in_a_field() {
     };
     let (config, _) = parse(&with("{ header: Destination }")).unwrap();
     let fence = &http(&config).rules.rules[0].fences[0];
-    assert_eq!(fence.path_from.as_deref(), Some("Destination"));
+    assert_eq!(
+        fence.path_from,
+        Some(fencegate::decide::rules::PathFrom::Header("Destination".into()))
+    );
     for (path_from, words) in [
         ("{ header: Host }", "can hold a path"),
         ("{ header: a b }", "can hold a path"),
@@ -659,7 +662,8 @@ fn variables_are_put_into_values_and_nowhere_else() {
     assert_eq!(
         config.store,
         LedgerConfig::File {
-            path: "./${HOST}".into()
+            path: "./${HOST}".into(),
+            id: None,
         }
     );
     assert_refused("http://127.0.0.1:9000", "http://${NONE}:9000", "NONE is not set");
@@ -752,7 +756,8 @@ fn what_is_left_out_has_its_default() {
     assert_eq!(
         config.store,
         LedgerConfig::File {
-            path: "./fencegate-data".into()
+            path: "./fencegate-data".into(),
+            id: None,
         }
     );
     assert_eq!(config.admin.bind, "127.0.0.1:9901".parse().unwrap());

@@ -3,7 +3,8 @@
 
 use std::path::Path;
 
-use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, HttpVerdict, RuleMode, RuleScratch};
+use fencegate::decide::rules::verdict::Verdict;
+use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, RequestContent, RuleMode, RuleScratch};
 use fencegate::gate::GateConfig;
 use fencegate::protocols;
 use fencegate::protocols::http::HttpSettings;
@@ -48,15 +49,16 @@ fn ask(config: &GateConfig, line: &str) -> String {
     let named = |rule: Option<&fencegate::decide::rules::HttpRule>| {
         rule.map_or("-".to_string(), |r| r.name.to_string())
     };
-    match rules.judge(&request, &mut scratch) {
-        HttpVerdict::Pass { rule, .. } => format!("{} passes", named(rule)),
-        HttpVerdict::Refused(refusal) => format!("{} {}", named(refusal.rule), refusal.reason.as_str()),
-        HttpVerdict::Fenced { rule, .. } => {
-            let claims = scratch.claims().map(|claim| {
+    let rule = rules.extract(&request, RequestContent::Unread, &mut scratch).rule;
+    match (scratch.claims.objection(), scratch.claims.verdict()) {
+        (Some(objection), _) => format!("{} {}", named(rule), objection.reason().as_str()),
+        (None, Verdict::Pass) => format!("{} passes", named(rule)),
+        (None, _) => {
+            let claims = scratch.claims.all().map(|claim| {
                 let token = claim.token.map(|t| claim.format.show(t).to_string());
                 format!(" {}={}", claim.resource, token.as_deref().unwrap_or("none"))
             });
-            named(Some(rule)) + &claims.collect::<String>()
+            named(rule) + &claims.collect::<String>()
         }
     }
 }
@@ -226,7 +228,7 @@ fn the_steps_of_an_adoption_name_the_same_resources_and_get_stricter() {
 #[test]
 fn redis_fences_orders_by_their_id_and_denies_scripts_that_declare_no_key() {
     use fencegate::decide::rules::redis::{
-        CommandKey, ConnectionTokens, RedisRuleInput, RedisScratch, RedisTokenCarrier, RedisVerdict,
+        CommandKey, ConnectionTokens, RedisRuleInput, RedisScratch, RedisTokenCarrier,
     };
 
     let config = example("redis.yaml");
@@ -257,14 +259,15 @@ fn redis_fences_orders_by_their_id_and_denies_scripts_that_declare_no_key() {
             write: true,
         });
         let mut notes = RedisScratch::default();
-        let found = match listener.rules.judge(&act, keys.into_iter(), &mut notes) {
-            RedisVerdict::Refused(denial) => denial.reason.as_str().to_owned(),
-            RedisVerdict::Pass => "passes".into(),
-            RedisVerdict::Fenced => {
-                let claims = notes.claims().map(|claim| {
-                    let format = listener.rules.format_of(&claim);
-                    format!("{}={}", claim.resource, format.show(claim.token.unwrap()))
-                });
+        listener.rules.extract(&act, keys.into_iter(), &mut notes);
+        let found = match notes.claims.verdict() {
+            Verdict::Refuse(objection) => objection.reason().as_str().to_owned(),
+            Verdict::Pass => "passes".into(),
+            Verdict::Observe | Verdict::Compare => {
+                let claims = notes
+                    .claims
+                    .all()
+                    .map(|claim| format!("{}={}", claim.resource, claim.format.show(claim.token.unwrap())));
                 claims.collect::<Vec<_>>().join(" ")
             }
         };

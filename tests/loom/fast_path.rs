@@ -12,9 +12,8 @@
 
 use std::rc::Rc;
 
-use fencegate_loom::base::{Moment, Token};
-use fencegate_loom::decide::fence::{Claim, FastPath, FenceCore, FenceEffects, FenceStep, Generation};
-use fencegate_loom::touch;
+use crate::base::{Moment, Token};
+use crate::decide::fence::{Claim, FastPath, FenceCore, FenceEffects, FenceStep, Generation};
 use loom::cell::UnsafeCell;
 use loom::sync::atomic::{AtomicU64, Ordering};
 use loom::sync::{Arc, Mutex};
@@ -65,7 +64,7 @@ impl Fence {
     }
 
     fn write_in(&self, claim: Claim, generation: Option<Generation>, cells: &[usize]) -> bool {
-        if !self.fast_path.commit_in(claim, generation) {
+        if !self.fast_path.commit(claim, generation) {
             return false;
         }
         for at in cells {
@@ -138,9 +137,9 @@ fn what_a_reader_with_the_new_token_sees_is_final() {
         let fence = Fence::at(Some(PAIR_OLD));
         let old = spawn(&fence, |f| f.write(OLD, &[0]));
         let reader = spawn(&fence, |f| {
-            if f.fast_path.admits(NEW) {
+            if f.fast_path.admits(NEW, None) {
                 let seen = f.cells[0].with(|value| unsafe { *value });
-                assert!(!f.fast_path.admits(OLD) && !f.fast_path.commit(OLD));
+                assert!(!f.fast_path.admits(OLD, None) && !f.fast_path.commit(OLD, None));
                 assert_eq!(seen, f.cells[0].with(|value| unsafe { *value }));
             }
         });
@@ -184,8 +183,8 @@ fn a_token_is_never_read_in_two_halves() {
     for torn in [Token(1 << 64 | 3), Token(2 << 64 | 9)].map(Claim::Token) {
         explore(3, move || {
             let fence = Fence::at(Some(PAIR_OLD));
-            let admits = spawn(&fence, move |f| f.fast_path.admits(torn));
-            let commits = spawn(&fence, move |f| f.fast_path.commit(torn));
+            let admits = spawn(&fence, move |f| f.fast_path.admits(torn, None));
+            let commits = spawn(&fence, move |f| f.fast_path.commit(torn, None));
             fence.raise();
             assert!(!admits.join().unwrap() && !commits.join().unwrap());
         });
@@ -197,7 +196,7 @@ fn once_the_new_token_is_admitted_the_old_one_is_not() {
     explore(3, || {
         let fence = Fence::at(Some(PAIR_OLD));
         let asks = spawn(&fence, |f| {
-            let (new, old) = (f.fast_path.admits(NEW), f.fast_path.admits(OLD));
+            let (new, old) = (f.fast_path.admits(NEW, None), f.fast_path.admits(OLD, None));
             assert!(!(new && old), "both tokens are admitted");
             // There is no higher token, so an admitted write must also commit.
             assert!(!new || f.write(NEW, &[0]));
@@ -235,7 +234,7 @@ fn a_gate_leaves_only_after_its_writes_have_settled_and_none_commits_later() {
     explore(2, || {
         let fence = unused();
         let touching = spawn(&fence, |f| {
-            touch(&f.fast_path);
+            f.fast_path.touch();
             f.write(OLD, &[0])
         });
         // This request has touched the fast path long ago.
@@ -253,7 +252,7 @@ fn a_gate_leaves_only_after_its_writes_have_settled_and_none_commits_later() {
             "a fast path that stays cuts no write"
         );
         assert_eq!(fence.fast_path.is_unjoined(), has_left);
-        assert_eq!(fence.fast_path.admits(OLD), !has_left);
+        assert_eq!(fence.fast_path.admits(OLD, None), !has_left);
         assert_eq!(fence.fast_path.committed(), 0);
     });
 }
@@ -263,8 +262,8 @@ fn a_touch_beside_a_leave_never_brings_the_fast_path_back() {
     explore(3, || {
         let fence = unused();
         let request = spawn(&fence, |f| {
-            touch(&f.fast_path);
-            f.fast_path.commit(OLD)
+            f.fast_path.touch();
+            f.fast_path.commit(OLD, None)
         });
         let has_left = fence.fast_path.leave();
         assert_ne!(request.join().unwrap(), has_left, "exactly one of them wins");

@@ -7,7 +7,6 @@ mod fast_path;
 #[path = "../../src/decide/fence/table/index.rs"]
 mod index;
 
-use fencegate_loom::base;
 use loom::sync::Arc;
 use loom::sync::atomic::{AtomicBool, Ordering};
 
@@ -79,7 +78,7 @@ fn a_write_never_commits_at_a_fast_path_that_has_retired() {
         let generation = fast_path.touch();
         let write = loom::thread::spawn({
             let fast_path = Arc::clone(&fast_path);
-            move || fast_path.commit_in(Claim::Token(TOKEN), generation)
+            move || fast_path.commit(Claim::Token(TOKEN), generation)
         });
         fast_path.mark_idle();
         let has_left = fast_path.retire();

@@ -1,26 +1,14 @@
 //! The gate's own source files of `fence/` and `base/`, compiled with loom's atomics (see `build.rs`).
-#![allow(dead_code, unused_imports)]
+#![cfg(test)]
 
+#[allow(dead_code, unused_imports, reason = "the gate uses more of it")]
 #[path = "../../src/base/mod.rs"]
-pub mod base;
+mod base;
+#[allow(dead_code, unused_imports, reason = "the gate uses more of it")]
 #[path = "../../src/decide"]
-pub mod decide {
+mod decide {
     pub mod fence;
 }
 
-/// Records that a request has used the fast path. The method itself is private to its crate.
-pub fn touch(fast_path: &decide::fence::FastPath) {
-    fast_path.touch();
-}
-
-/// Those files re-export their released names from here.
-#[path = "../../src/released"]
-mod released {
-    pub(crate) mod names {
-        pub(crate) mod base;
-
-        pub(crate) mod decide {
-            pub(crate) mod fence {}
-        }
-    }
-}
+mod fast_path;
+mod index;

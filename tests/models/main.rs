@@ -35,13 +35,3 @@ mod base {
         pub use fencegate::base::atomic::*;
     }
 }
-
-/// Those files re-export their released names from here. The models use none.
-mod released {
-    pub mod names {
-        pub mod decide {
-            pub mod fence {}
-            pub mod membership {}
-        }
-    }
-}

@@ -102,7 +102,7 @@ impl ConfiguredStore {
     }
 
     pub fn contents(&self) -> LedgerContents {
-        OfflineLedger::look(&self.folder()).unwrap()
+        OfflineLedger::read(&self.folder()).unwrap().0
     }
 
     /// The content of each file of the store.

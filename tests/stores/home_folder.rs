@@ -94,8 +94,9 @@ fn marks_in_a_folder_named_like_the_home_folder_are_told_and_the_command_unites_
         let (_, command) = said.split_once("stop the gate and run: ").expect(&said);
         let (code, output) = machine.run("b", command);
         assert_eq!(code, Some(0), "{command}: {output}");
-        let marks = OfflineLedger::look(&machine.path("my home's/marks"))
+        let marks = OfflineLedger::read(&machine.path("my home's/marks"))
             .unwrap()
+            .0
             .marks;
         assert_eq!(marks["bucket/a"].token, Token(34), "{stores:?}");
         assert!(machine.check("b").1.contains(": ok"), "{stores:?}");
@@ -165,8 +166,9 @@ fn the_warning_about_a_variable_inside_a_path_has_the_command_that_copies_its_ma
     fs::write(machine.path("gate.yaml"), text.replace("$STAGE", "prod")).unwrap();
     let (code, output) = machine.run("a", command);
     assert_eq!(code, Some(0), "{command}: {output}");
-    let marks = OfflineLedger::look(&machine.path("a/data/prod/marks"))
+    let marks = OfflineLedger::read(&machine.path("a/data/prod/marks"))
         .unwrap()
+        .0
         .marks;
     assert_eq!(marks["bucket/a"].token, Token(34));
 }

@@ -16,6 +16,7 @@ use fencegate::marks::keeper::{
     AdmissionError, AdmittedFlight, CurrentKeeper, FenceClaim, Flight, FlightCut, Keeper, LoadedMarks,
     SessionWatch, WaitLimit,
 };
+use fencegate::marks::ledger::MetadataStore;
 use fencegate::marks::ledger::{AuditEntry, CommitCallback, Ledger, LedgerError, Mark, MarkChange};
 use fencegate::observe::Metrics;
 use fencegate::observe::events::RaiseSource;
@@ -268,7 +269,7 @@ fn finish_flight(
         for (at, token) in touched.iter().zip(tokens) {
             *world.witnesses[*at].doubt.lock().unwrap() = Some((*token, Instant::now() + SETTLE_AFTER));
         }
-        flight.lose();
+        drop(flight);
     } else {
         flight.settle();
     }
@@ -544,7 +545,7 @@ fn a_read_holds_up_nobody_and_leaves_nothing() {
     };
     drop(admitted);
     assert!(keeper.quick(&ask_for_orders(1), false).is_none());
-    read.lose();
+    drop(read);
     assert_eq!(keeper.in_doubt(), 0);
 }
 
@@ -725,7 +726,7 @@ fn what_began_before_an_expiry_is_over_with_it_although_the_ownership_is_regaine
         "{over:?}"
     );
     drop((upload, raise));
-    sent.lose(); // its connection is reset
+    drop(sent); // its connection is reset
     assert_eq!(keeper.in_doubt(), 1);
     let raised = admit_blocking(&keeper, &ask_for_orders(3), &wait_limit, TIMEOUT);
     let Some(Ok(AdmittedFlight { mut flight, .. })) = raised else {
@@ -740,7 +741,11 @@ fn what_began_before_an_expiry_is_over_with_it_although_the_ownership_is_regaine
 #[test]
 fn a_keeper_that_has_left_its_membership_lets_nothing_through() {
     let (keeper, _owned) = new_leased_keeper();
-    let current_keeper = CurrentKeeper::new(Arc::clone(&keeper));
+    let current_keeper = CurrentKeeper::new(
+        Arc::clone(&keeper),
+        Arc::new(MetadataStore::in_memory()),
+        Default::default(),
+    );
     let wait_limit = WaitLimit::new(8);
     assert!(matches!(
         admit_blocking(&keeper, &ask_for_orders(1), &wait_limit, TIMEOUT),

@@ -131,7 +131,7 @@ impl SystemdUnit {
                 path.display()
             )));
         }
-        self.as_user(|| match OfflineLedger::look(marks) {
+        self.as_user(|| match OfflineLedger::read(marks) {
             Ok(_) => Ok(true),
             Err(FileOpenError::Absent { .. }) => Ok(false),
             Err(error) => Err(error.into()),

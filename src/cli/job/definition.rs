@@ -33,7 +33,7 @@ pub(super) struct JobDefinition {
     #[arg(long, conflicts_with = "lock_name", help_heading = THE_LOCK)]
     no_lock_name: bool,
     /// In PostgreSQL or MySQL, keep the lock as a row that expires. It works behind a pooler, and outlasts a restart
-    /// of the server. All hosts of the job, and all gates that ask this service, need version 0.11 or newer.
+    /// of the server.
     #[arg(long, conflicts_with_all = ["barrier", "follow"], help_heading = THE_LOCK)]
     lease: bool,
     /// Instead of taking a lock, start and end together with other calls of hold. The URL is of etcd or

@@ -12,13 +12,14 @@ use super::LedgerDump;
 use super::plan::ImportPlan;
 use crate::base::backoff::Backoff;
 use crate::cli::error::CliError;
+use crate::config::ActiveMode;
 use crate::marks::ledger::etcd::{
     self, EtcdAgent, EtcdLedger, EtcdLedgerSettings, EtcdOpenError, FORMAT, FORMAT_ALL, FORMAT_FLOORS,
     NAME_BYTES_MAX, OwnershipEvent, PrefixReader,
 };
 use crate::marks::ledger::{
-    FloorChange, Ledger, LedgerContents, LedgerError, LedgerSnapshot, MarkChange, MetadataEntries,
-    SettleAfter, change_floors_blocking,
+    FloorChange, Ledger, LedgerContents, LedgerError, MarkChange, MetadataEntries, SettleAfter,
+    change_floors_blocking,
 };
 use crate::observe::ProgressLine;
 
@@ -34,6 +35,7 @@ pub(super) fn read(settings: &EtcdLedgerSettings) -> Result<Option<LedgerDump>, 
         marks: reader.scan("", None, usize::MAX)?.into_iter().collect(),
         resets,
         found,
+        floors: reader.floors()?,
     };
     let mut details = vec![
         ("owner", view.owner.clone().unwrap_or_else(|| "none".into())),
@@ -47,14 +49,13 @@ pub(super) fn read(settings: &EtcdLedgerSettings) -> Result<Option<LedgerDump>, 
     if reader.are_all_active() {
         details.push(("active", "all".into()));
     }
-    let floors = reader.floors()?;
     Ok(Some(LedgerDump {
-        format: match (reader.are_all_active(), floors.is_empty()) {
+        format: match (reader.are_all_active(), contents.floors.is_empty()) {
             (true, _) => FORMAT_ALL,
             (false, true) => FORMAT,
             (false, false) => FORMAT_FLOORS,
         },
-        snapshot: LedgerSnapshot { contents, floors },
+        contents,
         metadata_lists: reader.metadata_entries()?,
         owner: view.owner,
         details,
@@ -65,22 +66,25 @@ pub(super) fn read(settings: &EtcdLedgerSettings) -> Result<Option<LedgerDump>, 
 /// switches a prefix with `store.active: all` back to a single owner. The next gate that starts switches it to `all`.
 pub(super) fn import(
     settings: &EtcdLedgerSettings,
-    imported: &LedgerSnapshot,
+    imported: &LedgerContents,
     metadata_lists: &MetadataEntries,
 ) -> Result<ImportPlan, CliError> {
-    check_names(&imported.contents)?;
+    check_names(&imported)?;
     let dump = read(settings)?;
     if let Some(owner) = dump.as_ref().and_then(|dump| dump.owner.as_ref()) {
         return Err(owned_error(owner));
     }
     // Check the export before becoming the owner. A refused import then doesn't change the marker, the ledger's record
     // of whether the last owner has stopped cleanly.
-    let existing = dump.map(|dump| dump.snapshot).unwrap_or_default();
+    let existing = dump.map(|dump| dump.contents).unwrap_or_default();
     let marker = ImportPlan::new(&existing, imported)?.marker;
     let settings = EtcdLedgerSettings {
         // If this process is killed, the next owner must wait for old writes as long as after a complete import.
         settle_after: SettleAfter::new(marker.settle_after),
         instance: format!("fencegate store import, {}", settings.instance),
+        // An import needs the prefix for itself, and may be the first to give it an id.
+        active: ActiveMode::One,
+        marks_id: None,
         ..settings.clone()
     };
     let (sender, events) = unbounded_channel();
@@ -141,7 +145,7 @@ fn check_names(imported: &LedgerContents) -> Result<(), CliError> {
 fn wait_for_ownership(
     agent: &EtcdAgent,
     mut events: UnboundedReceiver<OwnershipEvent>,
-) -> Result<(Arc<EtcdLedger>, LedgerSnapshot), CliError> {
+) -> Result<(Arc<EtcdLedger>, LedgerContents), CliError> {
     let _progress = ProgressLine::start("taking over the marks in etcd", None);
     let event = async { tokio::time::timeout(ELECTION_TIMEOUT, events.recv()).await };
     let why = match crate::cli::runtime()?.block_on(event) {
@@ -155,9 +159,9 @@ fn wait_for_ownership(
                 marks: marks.into_iter().collect(),
                 resets,
                 found,
+                floors: ledger.floors(),
             };
-            let floors = ledger.floors();
-            return Ok((ledger, LedgerSnapshot { contents, floors }));
+            return Ok((ledger, contents));
         }
         Ok(Some(OwnershipEvent::Fatal(error))) => return Err(error.into()),
         Ok(Some(OwnershipEvent::Ended(why))) => why,

@@ -24,8 +24,7 @@ use crate::base::time::rfc3339;
 use crate::base::{TokenFormat, hex};
 use crate::decide::rules::NamePattern;
 use crate::marks::ledger::{
-    AuditEntry, Floor, Floors, LedgerContents, LedgerSnapshot, Mark, MetadataEntries, MetadataList,
-    ResetAudit, RunMarker,
+    AuditEntry, Floor, Floors, LedgerContents, Mark, MetadataEntries, MetadataList, ResetAudit, RunMarker,
 };
 use crate::observe::ProgressLine;
 
@@ -36,7 +35,7 @@ pub(super) struct LedgerExport {
     pub(super) kind: String,
     /// The time of the export, for people.
     pub(super) at: String,
-    pub(super) snapshot: LedgerSnapshot,
+    pub(super) contents: LedgerContents,
     pub(super) metadata_lists: MetadataEntries,
 }
 
@@ -116,10 +115,15 @@ pub(super) fn write(
     out: &mut dyn Write,
     kind: &str,
     at_ms: u64,
-    LedgerSnapshot { contents, floors }: &LedgerSnapshot,
+    contents: &LedgerContents,
     metadata_lists: &MetadataEntries,
 ) -> io::Result<()> {
-    let LedgerContents { marks, resets, found } = contents;
+    let LedgerContents {
+        marks,
+        resets,
+        found,
+        floors,
+    } = contents;
     let first = ExportLine::Export(HeaderLine {
         format: match (metadata_lists.is_empty(), floors.is_empty()) {
             (true, true) => FORMAT,
@@ -219,12 +223,12 @@ pub(super) fn read(input: impl BufRead) -> Result<LedgerExport, (usize, ExportEr
 
 fn read_lines(lines: &mut ExportLineReader<impl BufRead>) -> Result<LedgerExport, ExportError> {
     let (mut export, format) = read_first(lines.next()?)?;
-    let LedgerSnapshot { contents, floors } = &mut export.snapshot;
+    let contents = &mut export.contents;
     let progress = ProgressLine::start("reading the export", None);
     loop {
         progress.advance();
         match serde_json::from_slice(lines.next()?)? {
-            ExportLine::Floor(line) if format >= FORMAT_FLOORS => add_floor(floors, &line)?,
+            ExportLine::Floor(line) if format >= FORMAT_FLOORS => add_floor(&mut contents.floors, &line)?,
             ExportLine::Floor(_) => return Err(ExportError::UnexpectedFloor),
             ExportLine::Memo(line) if format >= FORMAT_METADATA => export
                 .metadata_lists
@@ -239,7 +243,7 @@ fn read_lines(lines: &mut ExportLineReader<impl BufRead>) -> Result<LedgerExport
             }
             ExportLine::End(last) => {
                 if (last.marks, last.resets) != (contents.marks.len(), contents.resets.len())
-                    || last.floors != count(floors)
+                    || last.floors != count(&contents.floors)
                     || !lines.sums().any(|sum| hex(sum.finish().as_ref()) == last.sha256)
                 {
                     return Err(ExportError::Changed);
@@ -263,13 +267,13 @@ fn read_first(text: &[u8]) -> Result<(LedgerExport, u64), ExportError> {
     let ExportLine::Export(first) = serde_json::from_slice(text)? else {
         return Err(ExportError::NoFirstLine);
     };
-    let mut snapshot = LedgerSnapshot::default();
-    snapshot.contents.found = RunMarker {
+    let mut contents = LedgerContents::default();
+    contents.found = RunMarker {
         clean: first.clean,
         settle_after: Duration::from_millis(first.settle_after_ms),
     };
     let export = LedgerExport {
-        snapshot,
+        contents,
         metadata_lists: MetadataEntries::new(),
         kind: first.kind,
         at: first.at,

@@ -11,7 +11,7 @@ use super::marker_text;
 use crate::cli::error::{CliError, print_notice};
 use crate::config::LedgerConfig;
 use crate::gate::GateConfig;
-use crate::marks::ledger::{FoundId, LedgerSnapshot, MarksId, MarksIdError, MetadataEntries, RunMarker};
+use crate::marks::ledger::{FoundId, LedgerContents, MarksId, MarksIdError, MetadataEntries, RunMarker};
 
 /// Gives existing marks the configured id, or else a new one. Gates may run meanwhile.
 pub(super) fn identify(location: &LedgerLocation, configured: Option<&MarksId>) -> Result<String, CliError> {
@@ -40,16 +40,16 @@ pub(super) fn identify(location: &LedgerLocation, configured: Option<&MarksId>) 
 pub(super) fn create(location: &LedgerLocation, config: &GateConfig) -> Result<String, CliError> {
     // Empty marks without an id may be left from a run of this command that was killed.
     if let Some(existing) = location.read()?
-        && !(existing.snapshot.contents.marks.is_empty()
-            && existing.snapshot.floors.is_empty()
+        && !(existing.contents.marks.is_empty()
+            && existing.contents.floors.is_empty()
             && MarksId::find_in(&existing.metadata_lists).is_none())
     {
         return Err(CliError::runtime(format!(
             "{location}: nothing was changed, because there are marks here already. To give them an id, run `fencegate store identify`"
         )));
     }
-    let mut empty = LedgerSnapshot::default();
-    empty.contents.found = RunMarker {
+    let mut empty = LedgerContents::default();
+    empty.found = RunMarker {
         clean: false,
         settle_after: match &config.store {
             LedgerConfig::Etcd(etcd) => config.settle_after_max().saturating_add(etcd.owner_ttl),
@@ -100,7 +100,7 @@ pub(in crate::cli) fn id_for(folder: &Path) -> Result<MarksId, CliError> {
 pub(in crate::cli) fn prepare(folder: &Path, id: &MarksId) -> Result<(), CliError> {
     let location = LedgerLocation::File(folder.to_owned());
     if location.id()? == FoundId::NoMarks {
-        location.import(&LedgerSnapshot::default(), &MetadataEntries::new())?;
+        location.import(&LedgerContents::default(), &MetadataEntries::new())?;
     }
     identify(&location, Some(id)).map(drop)
 }

@@ -13,7 +13,7 @@ use crate::gate::GateConfig;
 use crate::marks::ledger::etcd::{EtcdLedgerSettings, PrefixReader, open_metadata};
 use crate::marks::ledger::file::{FileOpenError, OfflineLedger};
 use crate::marks::ledger::{
-    FoundId, LedgerSnapshot, MarksId, MetadataEntries, MetadataError, MetadataList, MetadataStore,
+    FoundId, LedgerContents, MarksId, MetadataEntries, MetadataError, MetadataList, MetadataStore,
     SettleAfter,
 };
 use crate::server;
@@ -29,7 +29,7 @@ pub(super) enum LedgerLocation {
 impl LedgerLocation {
     pub(super) fn of(config: &GateConfig) -> Result<LedgerLocation, CliError> {
         match &config.store {
-            LedgerConfig::File { path } => Ok(LedgerLocation::File(path.clone())),
+            LedgerConfig::File { path, .. } => Ok(LedgerLocation::File(path.clone())),
             LedgerConfig::Etcd(store) => {
                 let settle_after = SettleAfter::new(config.settle_after_max());
                 Ok(LedgerLocation::Etcd(Box::new(server::settings(
@@ -68,11 +68,11 @@ impl LedgerLocation {
             LedgerLocation::File(path) => path,
             LedgerLocation::Etcd(settings) => return etcd::read(settings),
         };
-        match OfflineLedger::read_snapshot(path) {
+        match OfflineLedger::read(path) {
             Err(FileOpenError::Absent { .. }) => Ok(None),
             Err(error) => Err(error.into()),
-            Ok((snapshot, format)) => Ok(Some(LedgerDump {
-                snapshot,
+            Ok((contents, format)) => Ok(Some(LedgerDump {
+                contents,
                 metadata_lists: MetadataStore::in_folder(path).all()?,
                 format,
                 owner: None,
@@ -112,20 +112,20 @@ impl LedgerLocation {
     /// Imports the marks, floors, resets and metadata lists, while no gate can use the ledger.
     pub(super) fn import(
         &self,
-        imported: &LedgerSnapshot,
+        imported: &LedgerContents,
         metadata_lists: &MetadataEntries,
     ) -> Result<ImportPlan, CliError> {
         let path = match self {
             LedgerLocation::File(path) => path,
             LedgerLocation::Etcd(settings) => return etcd::import(settings, imported, metadata_lists),
         };
-        let (store, existing) = OfflineLedger::open_with_snapshot(path)?;
+        let (store, existing) = OfflineLedger::open(path)?;
         let plan = ImportPlan::new(&existing, imported)?;
         let mut metadata_lists = metadata_lists.clone();
         let id = metadata_lists.split_off(&MetadataList::Id);
         MetadataStore::in_folder(path).add(&metadata_lists)?;
         store
-            .change_all(&plan.changes, &plan.floors, plan.marker)
+            .change(&plan.changes, &plan.floors, plan.marker)
             .map_err(|error| {
                 CliError::runtime(format!(
                     "it is not known whether the marks were imported: {error}; import them again"

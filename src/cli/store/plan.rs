@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::marker_text;
 use crate::cli::error::CliError;
 use crate::cli::text::escape_controls;
-use crate::marks::ledger::{AuditEntry, Floors, LedgerContents, LedgerSnapshot, Mark, MarkChange, RunMarker};
+use crate::marks::ledger::{AuditEntry, Floors, LedgerContents, Mark, MarkChange, RunMarker};
 use crate::observe::ProgressLine;
 
 /// The changes of an import, and what it leaves as it is.
@@ -35,11 +35,9 @@ impl ImportPlan {
     ///
     /// # Errors
     /// A resource has tokens of another kind in the ledger. They can't be compared with those of the export.
-    pub(super) fn new(existing: &LedgerSnapshot, imported: &LedgerSnapshot) -> Result<ImportPlan, CliError> {
+    pub(super) fn new(existing: &LedgerContents, imported: &LedgerContents) -> Result<ImportPlan, CliError> {
         let held_floors = &existing.floors;
         let offered_floors = &imported.floors;
-        let existing = &existing.contents;
-        let imported = &imported.contents;
         let progress = ProgressLine::start("comparing the marks", Some(imported.marks.len()));
         check_formats(existing, imported)?;
         let mut plan = ImportPlan {

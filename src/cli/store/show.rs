@@ -12,7 +12,7 @@ use crate::server::admin::floors;
 
 /// The ledger as JSON, with at most `limit` marks whose names start with `prefix`, and the latest `limit` resets.
 pub(super) fn json(location: &LedgerLocation, dump: &LedgerDump, prefix: &str, limit: usize) -> Value {
-    let contents = &dump.snapshot.contents;
+    let contents = &dump.contents;
     let mut matching = contents.marks.iter().filter(|(name, _)| name.starts_with(prefix));
     let marks: Vec<Value> = matching.by_ref().take(limit).map(mark).collect();
     let resets: Vec<Value> = contents.resets.iter().rev().take(limit).map(reset).collect();
@@ -29,7 +29,7 @@ pub(super) fn json(location: &LedgerLocation, dump: &LedgerDump, prefix: &str, l
         "more": matching.next().is_some(),
         "resets": resets,
         "memos": dump.metadata_lists,
-        "floors": dump.snapshot.floors.all().iter().map(floors::floor_json).collect::<Value>(),
+        "floors": dump.contents.floors.all().iter().map(floors::floor_json).collect::<Value>(),
     });
     for (name, text) in &dump.details {
         value[name] = text.as_str().into();
@@ -62,7 +62,7 @@ fn reset(entry: &AuditEntry) -> Value {
 
 /// The ledger as text for people. `shown` is the result of [`json()`].
 pub(super) fn text(location: &LedgerLocation, dump: &LedgerDump, shown: &Value) -> String {
-    let contents = &dump.snapshot.contents;
+    let contents = &dump.contents;
     let format = dump.format;
     let marker = marker_text(contents.found);
     let mut text = format!("store    {location}\nformat   {format}\nmarker   {marker}\n");

@@ -161,7 +161,7 @@ fn describe_shape(of: &ValueShape) -> String {
     match of {
         ValueShape::Scalar(what, ..) => (*what).to_owned(),
         ValueShape::Words(words) => listed(words),
-        ValueShape::List(inner) => match &**inner {
+        ValueShape::List { entry: inner, .. } => match &**inner {
             ValueShape::Scalar(_, several, _) => format!("a list of {several}"),
             _ => "a list of maps".to_owned(),
         },

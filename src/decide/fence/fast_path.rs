@@ -83,17 +83,11 @@ impl FastPath {
     }
 
     /// Whether `claim` could commit now. Counts nothing.
-    #[inline]
-    #[must_use]
-    pub fn admits(&self, claim: Claim) -> bool {
-        self.admits_in(claim, None)
-    }
-
-    /// Like [`FastPath::admits`], but false if the generation has changed. A write without a token fits every open fast
-    /// path, so only the generation shows that a whole raise has happened since its admission (S15).
+    /// With a `generation`, it is also false if that has changed. A write without a token fits every open fast path, so only
+    /// the generation shows that a whole raise has happened since its admission (S15).
     #[inline(always)] // each request comes here
     #[must_use]
-    pub fn admits_in(&self, claim: Claim, generation: Option<Generation>) -> bool {
+    pub fn admits(&self, claim: Claim, generation: Option<Generation>) -> bool {
         loop {
             let before = self.word.load(Ordering::Acquire);
             let fits = self.fits(before, claim, generation);
@@ -108,16 +102,10 @@ impl FastPath {
 
     /// The commit point: counts the flight if its claim still fits. If this returns false, the flight must
     /// not go on.
+    /// For `generation`, see [`FastPath::admits`].
     #[inline]
     #[must_use]
-    pub fn commit(&self, claim: Claim) -> bool {
-        self.commit_in(claim, None)
-    }
-
-    /// Like [`FastPath::commit`], but false if the generation has changed; see [`FastPath::admits_in`].
-    #[inline]
-    #[must_use]
-    pub fn commit_in(&self, claim: Claim, generation: Option<Generation>) -> bool {
+    pub fn commit(&self, claim: Claim, generation: Option<Generation>) -> bool {
         let mut word = self.word.load(Ordering::Acquire);
         loop {
             if !self.fits(word, claim, generation) {
@@ -212,13 +200,6 @@ impl FastPath {
         if self.is_eager_release() != is_eager_release {
             self.word.fetch_xor(EAGER_RELEASE, Ordering::AcqRel);
         }
-    }
-
-    /// Whether the fast path alone can admit a request with this claim.
-    #[inline]
-    #[must_use]
-    pub fn admits_at_once(&self, claim: Claim) -> bool {
-        self.admits(claim) && !self.is_vacant()
     }
 
     /// Records a use. Returns the generation if a request need not pin the fence: the resource has a mark, and no eager

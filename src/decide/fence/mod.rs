@@ -89,19 +89,9 @@ pub enum ArrivalDecision {
 /// The caller must hold the locks of all these fences, taken in one fixed order. A request that waits arrives
 /// again, with the same claims, each time one of its fences has changed.
 ///
-/// No mark goes to the ledger before `not_before`. That is the end of the wait after a crash (S10), or [`Moment`]
+/// No mark goes to the ledger before its fence's `not_before`. That is the end of the wait after a crash (S10), or [`Moment`]
 /// zero. If `may_wait` is false, a request that would have to wait is refused before it raises anything (S7).
-pub fn arrive(
-    fences: &mut [LockedFence<'_>],
-    may_wait: bool,
-    now: Moment,
-    not_before: Moment,
-) -> ArrivalDecision {
-    arrive_with_not_before(fences, may_wait, now, |_| not_before)
-}
-
-/// Like [`arrive`], but with a separate `not_before` for each fence.
-pub(crate) fn arrive_with_not_before(
+pub(crate) fn arrive(
     fences: &mut [LockedFence<'_>],
     may_wait: bool,
     now: Moment,
@@ -178,7 +168,7 @@ mod tests {
         }
 
         fn arrive(&mut self, token: u128, max_step: Option<u64>) -> ArrivalDecision {
-            arrive(&mut [self.party(token, max_step)], true, Moment(1), Moment(0))
+            arrive(&mut [self.party(token, max_step)], true, Moment(1), |_| Moment(0))
         }
 
         fn reset(&mut self, token: u128) {
@@ -246,7 +236,7 @@ mod tests {
         let mut two = Fence::at(Some(10));
         let mut ask = |first, second, may_wait| {
             let mut fences = [one.party(first, None), two.party(second, Some(5))];
-            let arrival = arrive(&mut fences, may_wait, Moment(1), Moment(0));
+            let arrival = arrive(&mut fences, may_wait, Moment(1), |_| Moment(0));
             let highest = fences.map(|party| party.core.highest());
             (arrival, highest)
         };

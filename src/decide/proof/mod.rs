@@ -42,7 +42,7 @@ pub(crate) struct StoreSession {
 pub(crate) struct SessionRecord {
     #[serde(flatten)]
     pub(crate) session: StoreSession,
-    /// See [`OrphanedSession::has_settled`]. Versions before 0.7.0 ignore it, and wait again.
+    /// See [`OrphanedSession::has_settled`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) settled: bool,
 }

@@ -197,7 +197,7 @@ fn compare_and_raise<O: Clone, C: ResourceContext>(
         not_before.push(part.transition.context.not_before(None, now));
         fences.push(part.as_locked_fence());
     }
-    let mut arrival = fence::arrive_with_not_before(&mut fences, may_wait, now, |index| not_before[index]);
+    let mut arrival = fence::arrive(&mut fences, may_wait, now, |index| not_before[index]);
     let effects: SmallVec<FenceEffects, 1> = fences.iter().map(|fence| fence.effects).collect();
     drop(fences);
     if arrival == ArrivalDecision::Admitted && parts.iter().any(ArrivalPart::waits_for_old_writes) {

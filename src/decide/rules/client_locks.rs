@@ -211,8 +211,7 @@ impl<'a> ClientLocks<'a> {
 /// write. A new entry can assign a resource to another lock than the client's. After an entry is removed, the gate
 /// can't choose a token for that entry's resources from a client's list.
 pub(crate) fn changes_locks<R: RuleList>(after: &R, before: &R) -> bool {
-    after.former().guards != before.former().guards
-        && after.terms().any(|rule| rule.mode == RuleMode::Enforce)
+    after.guards() != before.guards() && after.terms().any(|rule| rule.mode == RuleMode::Enforce)
 }
 
 /// The name and the token of each entry. `None` is an entry that lacks one of them.

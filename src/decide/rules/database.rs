@@ -17,24 +17,28 @@ pub use self::source::{LoginField, LoginSource};
 use super::fold::{fold, folded};
 use super::glob::fits;
 use super::index::{IndexField, IndexValue};
-use super::scratch::{InvalidClaims, RuleScratch};
+use super::shortcuts::RuleShortcuts;
 use super::template_syntax::{TemplatePiece, split};
 use super::verdict::{ExtractedClaim, FormerClaim, ObjectionKind, RequestClaims, RuleObjection, Verdict};
 use super::{
-    ClientIdentity, ClientLocks, FormerRules, NameShape, RawFieldValue, RawToken, RuleTerms, ShapePart,
-    UnmatchedPolicies, UnmatchedPolicy,
+    ClientIdentity, ClientLocks, FormerRules, ListenerTerms, NameShape, RawFieldValue, RawToken, RuleTerms,
+    ShapePart, UnmatchedPolicies, UnmatchedPolicy,
 };
 use crate::base::{Reason, TokenFormat};
 
 /// The rules of one listener.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct DatabaseRules {
     /// The rules, in order. The first rule that matches a login applies to the session.
     pub rules: Box<[DatabaseRule]>,
     /// What happens to sessions that no rule matches.
     pub unmatched: UnmatchedPolicy,
+    /// The settings that the listeners of all protocols give their rules.
+    pub listener: ListenerTerms,
     /// The rules of earlier configurations that named resources differently.
     pub former: FormerRules<DatabaseRules>,
+    /// Set by [`DatabaseRules::with_shortcuts`].
+    pub shortcuts: RuleShortcuts,
 }
 
 /// One rule.
@@ -42,13 +46,15 @@ pub struct DatabaseRules {
 pub struct DatabaseRule {
     /// The settings that the rules of all protocols share.
     pub terms: RuleTerms,
-    /// The pattern for the database's name, in which `*` stands for any characters. A rule that denies can have several
-    /// patterns. A NUL separates them, because no name contains one.
-    pub database: String,
+    /// The patterns for the database's name, in which `*` stands for any characters. Only a rule that denies can have
+    /// several.
+    pub databases: Box<[String]>,
     /// The pattern for the user's name, in which `*` stands for any characters.
     pub user: String,
     /// A session without a token for its resources starts as read-only, and no token is checked for it.
     pub read_only_without_token: bool,
+    /// With `scope: transaction`, the further statements that need no token.
+    pub harmless_statements: Vec<String>,
     /// The fences: at least one, unless the rule denies.
     pub fences: Box<[DatabaseFence]>,
 }
@@ -92,17 +98,6 @@ pub struct DatabaseLogin {
     pub renewed: Option<Vec<u8>>,
 }
 
-/// What a session may do.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SessionAccess {
-    /// Before each statement, the session's tokens are compared with the highest tokens of its resources.
-    Fenced,
-    /// The session has no token for its resources, and has to be read-only.
-    ReadOnly,
-    /// No rule matches the session, and it passes without a fence.
-    Unmatched,
-}
-
 impl DatabaseRules {
     /// The first rule that matches this login.
     #[must_use]
@@ -111,14 +106,13 @@ impl DatabaseRules {
             IndexField::User => IndexValue::folded(&login.user),
             _ => IndexValue::folded(&login.database),
         };
-        self.former
-            .shortcuts
+        self.shortcuts
             .first(&self.rules, value_of, |rule| rule.matches(login).then_some(rule))
     }
 
     /// Builds the index that makes a long list of rules fast. The rules must not change after this.
     pub(crate) fn with_shortcuts(self) -> DatabaseRules {
-        self.former.shortcuts.make(&self.rules, |rule| {
+        self.shortcuts.make(&self.rules, |rule| {
             let sources = rule.fences.iter().map(|fence| match &fence.resource {
                 ResourceNaming::Client(source) => (&fence.token, Some(source)),
                 ResourceNaming::Template(_) => (&fence.token, None),
@@ -130,26 +124,7 @@ impl DatabaseRules {
 
     /// A few rules that stand for the whole list: for each mode, they read all parts of a login that the list reads.
     pub(crate) fn representative_rules(&self) -> impl Iterator<Item = &DatabaseRule> {
-        self.former.shortcuts.samples(&self.rules)
-    }
-
-    /// Reads the resources and tokens of a session into `scratch`, the caller's reusable buffers.
-    ///
-    /// # Errors
-    /// [`InvalidClaims`] if the session must not run statements, unless its rule only observes.
-    pub fn judge(
-        &self,
-        login: &DatabaseLogin,
-        from: &ClientIdentity<'_>,
-        scratch: &mut RuleScratch,
-    ) -> Result<SessionAccess, InvalidClaims> {
-        let rule = self.extract(login, from, &mut scratch.claims);
-        scratch.check()?;
-        Ok(match (rule, scratch.claims.verdict()) {
-            (None, _) => SessionAccess::Unmatched,
-            (Some(_), Verdict::Pass) => SessionAccess::ReadOnly,
-            (Some(_), _) => SessionAccess::Fenced,
-        })
+        self.shortcuts.samples(&self.rules)
     }
 
     /// Extracts the claims of a session, and returns its rule. A session with a rule but no claims must be read-only.
@@ -160,7 +135,7 @@ impl DatabaseRules {
         claims: &mut RequestClaims,
     ) -> Option<&DatabaseRule> {
         let rule = self.extract_claims(login, from, claims);
-        if self.former.only_observes {
+        if self.listener.only_observes {
             claims.waive();
         }
         rule
@@ -177,16 +152,16 @@ impl DatabaseRules {
             self.record_unmatched(login, claims);
             return None;
         };
-        let locks = rule.locks(login, &self.former.guards);
+        let locks = rule.locks(login, &self.listener.guards);
         if claims.record_match(rule, true, from, "the rule denies this session") {
-            match self.fence_list(rule, login) {
+            match rule.usable_fence_list(login) {
                 Some(list) => {
                     rule.claim_listed(list, from, claims);
                     rule.claim(login, &locks, (true, true), from, claims);
                 }
                 None => {
                     let write = !(rule.read_only_without_token && rule.passes_as_read(login, &locks, from));
-                    rule.claim(login, &locks, (write, self.skips_unnamed(rule)), from, claims);
+                    rule.claim(login, &locks, (write, rule.skips_unnamed()), from, claims);
                 }
             }
         }
@@ -224,7 +199,7 @@ impl DatabaseRules {
     /// Whether some enforcing rule would find a token in this login.
     fn finds_token(&self, login: &DatabaseLogin) -> bool {
         let enforces =
-            |rule: &&DatabaseRule| rule.mode == super::RuleMode::Enforce || self.former.only_observes;
+            |rule: &&DatabaseRule| rule.mode == super::RuleMode::Enforce || self.listener.only_observes;
         let mut enforcing = self.representative_rules().filter(enforces);
         enforcing.any(|rule| {
             login.label_value(LoginLabel::Tokens, Some(rule)) != RawFieldValue::Nothing
@@ -287,22 +262,18 @@ impl DatabaseRule {
             }
         };
         let database = plain(&login.database);
-        patterns_in(&plain(&self.database)).any(|pattern| fits(pattern, &database))
+        self.databases
+            .iter()
+            .any(|pattern| fits(&plain(pattern), &database))
             && fits(&self.user, &self.user_for_server(login))
     }
 
-    /// The value of [`DatabaseRule::database`] for these patterns.
-    pub(crate) fn join_patterns(patterns: &[String]) -> String {
-        patterns.join("\0")
-    }
-
-    /// Whether a value of [`DatabaseRule::database`] has more than one pattern.
-    pub(crate) fn has_several_patterns(database: &str) -> bool {
-        patterns_in(database).nth(1).is_some()
+    fn matches_all_databases(&self) -> bool {
+        *self.databases == ["*"]
     }
 
     fn matches_all(&self) -> bool {
-        self.database == "*" && self.user == "*"
+        self.matches_all_databases() && self.user == "*"
     }
 
     fn tokens<'a>(&self, login: &'a DatabaseLogin) -> impl Iterator<Item = RawToken<'a>> {
@@ -423,8 +394,11 @@ impl DatabaseRule {
         };
         let parts = pieces(text).map(|piece| match piece {
             TemplatePiece::Text(text) => ShapePart::Text(text.into()),
-            TemplatePiece::Placeholder("database") if !self.database.contains('*') => {
-                ShapePart::Text(self.database.as_str().into())
+            TemplatePiece::Placeholder("database")
+                if let [name] = &*self.databases
+                    && !name.contains('*') =>
+            {
+                ShapePart::Text(name.as_str().into())
             }
             TemplatePiece::Placeholder(_) => ShapePart::Any,
         });
@@ -449,10 +423,6 @@ impl ResourceNaming {
         }
         Ok(ResourceNaming::Template(text.to_owned()))
     }
-}
-
-fn patterns_in(database: &str) -> impl Iterator<Item = &str> {
-    database.split('\0')
 }
 
 fn pieces(template: &str) -> impl Iterator<Item = TemplatePiece<'_>> {

@@ -5,6 +5,7 @@
 //! agree. The index finds such fences without comparing every pair.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::index::{IndexField, IndexValue, RuleConstraints, RuleIndex};
 use super::{NameShape, RuleMode};
@@ -23,6 +24,10 @@ pub struct FenceSummary {
     pub format: TokenFormat,
     /// Whether names that differ only in letter case are the same.
     pub fold_case: bool,
+    /// The largest step by which a token may raise the mark; `None` for no limit.
+    pub max_step: Option<u64>,
+    /// How long an unused mark is kept; `None` for ever.
+    pub forget_after: Option<Duration>,
 }
 
 /// A list of fences with an index of their names.

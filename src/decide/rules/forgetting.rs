@@ -64,7 +64,7 @@ impl ForgetPolicy {
     pub(crate) fn of(fences: impl IntoIterator<Item = FenceSummary>) -> ForgetPolicy {
         let enforced = fences.into_iter().filter(|fence| fence.mode == RuleMode::Enforce);
         let (expiring_fences, mut permanent): (Vec<_>, Vec<_>) =
-            enforced.partition(|fence| fence.shape.forget_after.is_some());
+            enforced.partition(|fence| fence.forget_after.is_some());
         let mut expiring: Vec<ExpiringFence> = expiring_fences.iter().filter_map(ExpiringFence::of).collect();
         expiring.sort_by_key(|expiring| Reverse(expiring.pattern.fixed_bytes()));
         let expiring_fences = FenceIndex::of(expiring_fences);
@@ -134,10 +134,10 @@ impl<'f> MarkExpiry<'f> {
 impl ExpiringFence {
     fn of(fence: &FenceSummary) -> Option<ExpiringFence> {
         Some(ExpiringFence {
-            after: fence.shape.forget_after?,
+            after: fence.forget_after?,
             pattern: NamePattern::of_fence(fence),
             format: fence.format,
-            max_step: fence.shape.max_step,
+            max_step: fence.max_step,
         })
     }
 }
@@ -150,9 +150,10 @@ mod tests {
     use crate::decide::rules::{NameShape, ShapePart};
 
     fn fence(prefix: &str, seconds: Option<u64>) -> FenceSummary {
-        let mut shape = NameShape::new(prefix, [ShapePart::Text(prefix.into()), ShapePart::Any]);
-        shape.forget_after = seconds.map(Duration::from_secs);
+        let shape = NameShape::new(prefix, [ShapePart::Text(prefix.into()), ShapePart::Any]);
         FenceSummary {
+            max_step: None,
+            forget_after: seconds.map(Duration::from_secs),
             rule: "r".into(),
             mode: RuleMode::Enforce,
             shape,

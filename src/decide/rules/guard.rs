@@ -41,7 +41,7 @@ enum LockNamePart {
 
 /// All entries of `locks`. No two of them guard the same resource.
 #[derive(PartialEq, Debug, Default)]
-pub(crate) struct LockMappings(Vec<LockNames>);
+pub struct LockMappings(Vec<LockNames>);
 
 /// The lock of one resource.
 #[derive(Debug)]

@@ -21,7 +21,6 @@ mod guard;
 mod http;
 mod id_type;
 mod index;
-mod list_options;
 mod name_pattern;
 mod near_miss;
 mod overlap;
@@ -40,7 +39,7 @@ mod url;
 pub(crate) mod verdict;
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 pub use self::allow::{CertPattern, ClientAllowlist, ClientIdentity};
@@ -51,22 +50,20 @@ pub(crate) use self::fence_index::FenceIndex;
 pub use self::fence_index::FenceSummary;
 pub(crate) use self::foreign_syntax::{PatternKind, warning_about_glob};
 pub(crate) use self::forgetting::{ForgetPolicy, MarkExpiry, VERIFY_INFIX};
-pub(crate) use self::former::take_over_all;
-pub use self::former::{FormerRules, take_over};
+pub use self::former::FormerRules;
+pub(crate) use self::former::take_over;
 pub use self::guard::LockNames;
 pub(crate) use self::guard::{LockMappings, NAME_BYTES_MAX};
 pub(crate) use self::http::{
-    BodyCondition, ExtraRuleTerms, IdSource, NamedCapture, PathFrom, RequestContent, S3Extraction,
+    BodyCondition, BodyTerms, IdSource, NamedCapture, PathFrom, RequestContent, S3Extraction,
     check_capture_name,
 };
 pub use self::http::{
-    HeadMatch, HostPattern, HttpDenial, HttpFence, HttpRule, HttpRuleInput, HttpRules, HttpTokenCarrier,
-    HttpVerdict, PathPattern, RequestConditions, ResourceTemplate, SAFE_METHODS, TokenSource, ValuePattern,
-    is_field_name, why,
+    HeadMatch, HostPattern, HttpFence, HttpRule, HttpRuleInput, HttpRules, HttpTokenCarrier, PathPattern,
+    RequestConditions, ResourceTemplate, SAFE_METHODS, TokenSource, ValuePattern, is_field_name, why,
 };
 pub(crate) use self::id_type::IdType;
 pub use self::index::RuleConstraints;
-pub(crate) use self::list_options::HttpRuleOptions;
 pub(crate) use self::name_pattern::NamePattern;
 pub(crate) use self::near_miss::NearMiss;
 pub use self::overlap::RenameEffect;
@@ -74,7 +71,7 @@ pub(crate) use self::overlap::{covered_rules, earlier_overlaps};
 pub use self::raw_token::{RawToken, TokenPattern};
 pub(crate) use self::rename::FenceRename;
 pub use self::scope::TokenScope;
-pub use self::scratch::{InvalidClaims, RuleScratch, TokenClaim};
+pub use self::scratch::RuleScratch;
 pub(crate) use self::shadow::ShadowingRules;
 pub use self::shape::{NameShape, ShapePart};
 pub use self::tcp::{SessionOpening, TcpFence, TcpResource, TcpRule, TcpToken};
@@ -91,13 +88,47 @@ pub struct UnmatchedPolicies {
     pub writes: UnmatchedPolicy,
 }
 
+impl Default for UnmatchedPolicies {
+    fn default() -> Self {
+        UnmatchedPolicies {
+            reads: UnmatchedPolicy::Pass,
+            writes: UnmatchedPolicy::Deny,
+        }
+    }
+}
+
 /// What happens to a request that no rule matches.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum UnmatchedPolicy {
     /// It goes through without a fence.
     Pass,
     /// It is refused.
+    #[default]
     Deny,
+}
+
+/// The settings outside the key `rules` that apply to all rules of a listener.
+#[derive(Clone, Debug, Default)]
+pub struct ListenerTerms {
+    /// Which lock guards which resource.
+    pub(crate) guards: Arc<LockMappings>,
+    /// The listener has `mode: observe`.
+    pub(crate) only_observes: bool,
+}
+
+impl ListenerTerms {
+    /// Whether this rule enforces its fences, or would do so if its listener didn't only observe.
+    fn would_enforce(&self, rule: &RuleTerms) -> bool {
+        rule.enforces() || self.only_observes && rule.action == RuleAction::Fence
+    }
+
+    /// The policy that really applies. A listener that only observes lets every request pass.
+    fn effective_policy(&self, policy: UnmatchedPolicy) -> UnmatchedPolicy {
+        match self.only_observes {
+            true => UnmatchedPolicy::Pass,
+            false => policy,
+        }
+    }
 }
 
 /// The settings that the rules of all protocols share.
@@ -107,7 +138,7 @@ pub struct RuleTerms {
     pub name: Arc<str>,
     /// The position among the listener's rules, from 0.
     pub index: usize,
-    /// Whether the rule compares tokens or refuses all writes.
+    /// What the rule does with the requests that it matches.
     pub action: RuleAction,
     /// Which clients may present tokens; `None` for all.
     pub allow: Option<ClientAllowlist>,
@@ -124,6 +155,10 @@ pub struct RuleTerms {
     pub drain_timeout: Duration,
     /// Whether names that differ only in letter case are the same.
     pub fold_case: bool,
+    /// Whether a token counts for a session or for one transaction.
+    pub scope: TokenScope,
+    /// How long an unused mark of its resources is kept; `None` for ever.
+    pub forget_after: Option<Duration>,
 }
 
 impl RuleTerms {
@@ -132,19 +167,20 @@ impl RuleTerms {
         self.action == RuleAction::Fence && self.mode == RuleMode::Enforce
     }
 
-    fn fence_summary(
-        &self,
-        mut shape: NameShape,
-        format: TokenFormat,
-        max_step: Option<u64>,
-    ) -> FenceSummary {
-        shape.max_step = max_step;
+    /// Whether the rule has `action: pass`.
+    pub(crate) fn passes(&self) -> bool {
+        self.action == RuleAction::Pass
+    }
+
+    fn fence_summary(&self, shape: NameShape, format: TokenFormat, max_step: Option<u64>) -> FenceSummary {
         FenceSummary {
             rule: Arc::clone(&self.name),
             mode: self.mode,
             shape,
             format,
             fold_case: self.fold_case,
+            max_step,
+            forget_after: self.forget_after,
         }
     }
 }
@@ -156,12 +192,6 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
 
     /// Whether `later` can never match, because this rule matches or refuses all of its requests.
     fn covers(&self, later: &Self) -> bool;
-
-    /// Whether the rule has `action: pass`. It then has [`RuleAction::Fence`], but no fence.
-    #[doc(hidden)]
-    fn passes(&self) -> bool {
-        false
-    }
 
     /// False only if no request can match both rules.
     fn may_meet(&self, _other: &Self) -> bool {
@@ -178,10 +208,7 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
     fn naming(&self) -> impl PartialEq;
 
     /// Whether each placeholder in a resource's name stands for the same part of a request in both rules.
-    #[doc(hidden)]
-    fn captures_like(&self, _other: &Self) -> bool {
-        false
-    }
+    fn captures_like(&self, other: &Self) -> bool;
 }
 
 /// The rules of one listener, of any protocol.
@@ -189,10 +216,10 @@ pub trait RuleList: Sized {
     /// The shared settings of each rule, in order.
     fn terms(&self) -> impl Iterator<Item = &RuleTerms>;
 
-    /// Whether some rule compares tokens with the durable marks.
-    #[doc(hidden)]
-    fn has_fences(&self) -> bool {
-        self.terms().any(RuleTerms::enforces)
+    /// Which lock guards which resource.
+    fn guards(&self) -> &LockMappings {
+        static NONE: LazyLock<LockMappings> = LazyLock::new(LockMappings::default);
+        &NONE
     }
 
     /// Whether every request falls under a rule.
@@ -207,7 +234,6 @@ pub trait RuleList: Sized {
     fn renaming(&self, before: &Self) -> RenameEffect;
 
     /// The pairs of a fence of `before` and a fence of these rules that may give one request different names.
-    #[doc(hidden)]
     fn renamed_fences(&self, _before: &Self) -> Vec<FenceRename> {
         Vec::new()
     }
@@ -226,6 +252,8 @@ pub enum RuleAction {
     Fence,
     /// It refuses them.
     Deny,
+    /// It lets them through without a fence, with or without a token.
+    Pass,
 }
 
 /// What happens to a write without a token.
@@ -269,6 +297,11 @@ pub enum ReadPolicy {
     Raise,
     /// They pass like reads without a token.
     Ignore,
+}
+
+/// Whether some rule of the list compares tokens with the durable marks.
+pub(crate) fn has_fences(rules: &impl RuleList) -> bool {
+    rules.terms().any(RuleTerms::enforces)
 }
 
 /// Whether these methods or commands include all `others`. `None` means all that there are.

@@ -94,9 +94,9 @@ pub(super) fn compare<R: AnyRule>(
 pub(super) fn renamed_fences<R: AnyRule>(after: &[R], before: &[R]) -> Vec<FenceRename> {
     let [after, before] = sides(after, before);
     let renames = RefCell::new(Vec::new());
-    for (at, old) in before.rules().filter(|(_, old)| enforces(*old)) {
+    for (at, old) in before.rules().filter(|(_, old)| old.enforces()) {
         before.shares_request_with(at, &after, |new| {
-            if enforces(new) && new.naming() != old.naming() {
+            if new.enforces() && new.naming() != old.naming() {
                 renames.borrow_mut().extend(FenceRename::between(old, new));
             }
             // The search goes on through all rules.
@@ -116,11 +116,11 @@ fn sides<'r, R: AnyRule>(after: &'r [R], before: &'r [R]) -> [ComparisonSide<'r,
 /// Compares each rule of `before` that enforces with every rule of `after` that could get one of its requests.
 fn renaming<R: AnyRule>(after: &ComparisonSide<'_, R>, before: &ComparisonSide<'_, R>) -> RenameEffect {
     let mut found = RenameEffect::Same;
-    for (at, old) in before.rules().filter(|(_, old)| enforces(*old)) {
-        if before.shares_request_with(at, after, |new| enforces(new) && new.naming() != old.naming()) {
+    for (at, old) in before.rules().filter(|(_, old)| old.enforces()) {
+        if before.shares_request_with(at, after, |new| new.enforces() && new.naming() != old.naming()) {
             return RenameEffect::Renamed;
         }
-        if before.covers[at].is_none() || before.shares_request_with(at, after, |new| !enforces(new)) {
+        if before.covers[at].is_none() || before.shares_request_with(at, after, |new| !new.enforces()) {
             found = RenameEffect::Fewer;
         }
     }
@@ -211,8 +211,8 @@ impl<'r, R: AnyRule> ComparisonSide<'r, R> {
 fn is_as_strict<R: AnyRule>(old: &R, new: &R) -> bool {
     denies(old)
         || old.passes() && new.passes() && new.allow == old.allow
-        || enforces(old)
-            && enforces(new)
+        || old.enforces()
+            && new.enforces()
             && old.naming() == new.naming()
             && old.missing.stricter(new.missing) == old.missing
             && (new.allow.is_none() || new.allow == old.allow)
@@ -223,10 +223,6 @@ fn may_refuse<R: AnyRule>(rule: &R) -> bool {
         true => rule.allow.is_some(),
         false => rule.mode == RuleMode::Enforce,
     }
-}
-
-fn enforces<R: AnyRule>(rule: &R) -> bool {
-    rule.enforces() && !rule.passes()
 }
 
 fn denies<R: AnyRule>(rule: &R) -> bool {

@@ -2,8 +2,6 @@
 //! that could produce the same name share that resource's mark (its highest token), so their tokens must be comparable.
 //! Only checks of a configuration use this, and no request does.
 
-use std::time::Duration;
-
 use super::fold::folded;
 use super::id_type::IdType;
 use super::index::PatternSketch;
@@ -14,11 +12,6 @@ pub struct NameShape {
     /// The template as written in the configuration.
     text: Box<str>,
     parts: Box<[ShapePart]>,
-    /// The fence's `forget_after`. It is stored here because other crates build a `FenceSummary` with a struct literal,
-    /// so that type can't get another field.
-    pub(crate) forget_after: Option<Duration>,
-    /// The fence's `max_step`. It is stored here for the same reason as `forget_after`.
-    pub(crate) max_step: Option<u64>,
     /// The placeholders whose ids have a type.
     pub(crate) types: Vec<(Box<str>, IdType)>,
 }
@@ -41,8 +34,6 @@ impl NameShape {
         NameShape {
             text: text.into(),
             parts: parts.into_iter().collect(),
-            forget_after: None,
-            max_step: None,
             types: Vec::new(),
         }
     }

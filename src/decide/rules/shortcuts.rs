@@ -13,10 +13,8 @@ use super::{AnyRule, UnmatchedPolicy};
 
 /// The precomputed data of one list of rules. Each method must be called with that same list.
 #[derive(Debug, Default)]
-pub(super) struct RuleShortcuts {
+pub struct RuleShortcuts {
     precomputed: OnceLock<Arc<PrecomputedRules>>,
-    /// For HTTP: the fields other than `Destination` in which some rule reads a second path, such as a copy's target.
-    pub(super) path_fields: OnceLock<Vec<Box<str>>>,
 }
 
 #[derive(Debug)]

@@ -11,11 +11,11 @@ use std::{iter, slice};
 use super::overlap::RulesComparison;
 use super::raw_token::ParsedToken;
 use super::raw_token::RawToken;
-use super::scratch::{InvalidClaims, RuleScratch};
 use super::verdict::{ExtractedClaim, FormerClaim, ObjectionKind, RequestClaims};
 use super::{
-    AnyRule, ClientIdentity, ClientLocks, FenceRename, FenceSummary, FormerRules, NameShape, NearMiss,
-    RenameEffect, RuleList, RuleTerms, ShapePart, UnmatchedPolicy, changes_locks, overlap,
+    AnyRule, ClientIdentity, ClientLocks, FenceRename, FenceSummary, FormerRules, ListenerTerms,
+    LockMappings, NameShape, NearMiss, RenameEffect, RuleList, RuleTerms, ShapePart, UnmatchedPolicy,
+    changes_locks, overlap,
 };
 use crate::base::{Reason, TokenFormat, TokenLabels};
 
@@ -26,6 +26,8 @@ pub struct TcpRule {
     pub terms: RuleTerms,
     /// The fences: at least one.
     pub fences: Box<[TcpFence]>,
+    /// The settings that the listeners of all protocols give their rules.
+    pub listener: ListenerTerms,
     /// The rules of earlier configurations that named resources differently.
     pub former: FormerRules<TcpRule>,
 }
@@ -111,6 +113,10 @@ impl RuleList for TcpRule {
         true
     }
 
+    fn guards(&self) -> &LockMappings {
+        &self.listener.guards
+    }
+
     fn former(&self) -> &FormerRules<TcpRule> {
         &self.former
     }
@@ -149,21 +155,6 @@ impl TcpRule {
         self.fences.iter().any(reads)
     }
 
-    /// Reads the resources and tokens of a session. `scratch` then has one claim for each resource.
-    ///
-    /// # Errors
-    /// [`InvalidClaims`] if the session must not reach the backend, unless the rule only observes. The scratch then
-    /// has the claims that could be read.
-    pub fn judge(
-        &self,
-        opening: &SessionOpening<'_>,
-        from: &ClientIdentity<'_>,
-        scratch: &mut RuleScratch,
-    ) -> Result<(), InvalidClaims> {
-        self.extract(opening, TokenLabels::NONE, from, &mut scratch.claims);
-        scratch.check()
-    }
-
     /// Extracts the claims of a session. `labels` is what its preface says about the client's locks.
     pub(crate) fn extract(
         &self,
@@ -176,7 +167,7 @@ impl TcpRule {
         if !claims.record_match(self, true, from, "the rule denies this session") {
             return;
         }
-        let locks = ClientLocks::of(labels, &self.former.guards);
+        let locks = ClientLocks::of(labels, &self.listener.guards);
         for (index, fence) in self.fences.iter().enumerate() {
             let claim = ExtractedClaim {
                 rule: self,
@@ -306,9 +297,10 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::{SessionOpening, TcpFence, TcpResource, TcpRule, TcpToken};
-    use crate::base::{Reason, TokenFormat};
+    use crate::base::{Reason, TokenFormat, TokenLabels};
+    use crate::decide::rules::verdict::RequestClaims;
     use crate::decide::rules::{
-        ClientAllowlist, ClientIdentity, FormerRules, MissingTokenPolicy, RuleScratch, RuleTerms,
+        ClientAllowlist, ClientIdentity, FormerRules, ListenerTerms, MissingTokenPolicy, RuleTerms,
     };
 
     fn fence(resource: TcpResource, token: TcpToken) -> TcpFence {
@@ -327,6 +319,7 @@ mod tests {
                 ..RuleTerms::default()
             },
             fences: fences.into(),
+            listener: ListenerTerms::default(),
             former: FormerRules::default(),
         }
     }
@@ -337,17 +330,23 @@ mod tests {
 
     /// `RESOURCE=TOKEN …`, or the reason.
     fn ask(rule: &TcpRule, tlvs: &[(u8, &[u8])], preface: Option<(&str, Option<&str>)>) -> String {
-        let mut scratch = RuleScratch::default();
+        let mut claims = RequestClaims::default();
         let from = ClientIdentity::at(Ipv4Addr::LOCALHOST.into());
-        match rule.judge(&SessionOpening { tlvs, preface }, &from, &mut scratch) {
-            Ok(()) => scratch
-                .claims()
+        rule.extract(
+            &SessionOpening { tlvs, preface },
+            TokenLabels::NONE,
+            &from,
+            &mut claims,
+        );
+        match claims.objection() {
+            None => claims
+                .all()
                 .map(|claim| {
                     let token = claim.token.map(|t| claim.format.show(t).to_string());
                     format!("{}={} ", claim.resource, token.as_deref().unwrap_or("none"))
                 })
                 .collect(),
-            Err(invalid) => invalid.reason.as_str().into(),
+            Some(objection) => objection.reason().as_str().into(),
         }
     }
 

@@ -24,7 +24,7 @@ pub use self::refusal::Refusal;
 pub(crate) use self::refusal::report;
 use crate::base::Reason;
 use crate::decide::rules::verdict::{MergedClaim, ObservingRule, RequestClaims, Verdict};
-use crate::decide::rules::{MissingTokenPolicy, RuleMode, RuleScratch, RuleTerms};
+use crate::decide::rules::{RuleMode, RuleTerms};
 use crate::marks::keeper::{
     AdmissionError, AdmittedFlight, FenceClaim, Flight, Keeper, PendingAdmission, ResourceAccess,
     StartedRaise, WaitLimit,
@@ -36,15 +36,6 @@ use crate::observe::{DecisionCounters, ListenerWarnings};
 
 /// The claims of a request in the form that the [`Keeper`] compares with the marks, one for each resource.
 pub type ResourceClaims<'a> = SmallVec<FenceClaim<'a>, 2>;
-
-/// Converts the claims that the rules have read into the keeper's form. `missing` is the rule's setting.
-#[must_use]
-pub fn asks(scratch: &RuleScratch, missing: MissingTokenPolicy) -> ResourceClaims<'_> {
-    scratch
-        .claims()
-        .map(|claim| FenceClaim::new(claim.resource, claim.token, missing, claim.format, claim.max_step))
-        .collect()
-}
 
 /// Converts one claim into the keeper's form.
 #[inline]

@@ -10,7 +10,6 @@ use std::net::IpAddr;
 use crate::base::reason::TOKENS_WENT_BACK_DETAIL;
 use crate::base::{Reason, Token};
 use crate::decide::fence::Claim;
-use crate::decide::rules::InvalidClaims;
 use crate::decide::rules::verdict::{RequestClaims, RuleObjection};
 use crate::marks::keeper::{AdmissionError, FenceClaim, FlightCut, Keeper, RaiseBlocker};
 use crate::observe::statement::{EventRemarks, RawStatement};
@@ -47,16 +46,6 @@ impl Refusal {
             token: None,
             highest: None,
             index: None,
-        }
-    }
-
-    /// The refusal for a request that its rule rejects, whatever the marks are.
-    #[must_use]
-    pub fn invalid(invalid: InvalidClaims, resource_claims: &[FenceClaim<'_>]) -> Refusal {
-        let refusal = Refusal::new(invalid.reason, invalid.detail);
-        match invalid.claim {
-            Some(index) => refusal.about(resource_claims, index),
-            None => refusal,
         }
     }
 
@@ -262,7 +251,7 @@ impl Refusal {
         if let AdmissionError::Stale { index, highest } = refused
             && let Some(resource_claim) = resource_claims.get(index)
             && let (Claim::Token(token), Some(issuers)) = (resource_claim.claim, keeper.issuers())
-            && let Some(service) = issuers.note_stale(resource_claim.name, token, highest)
+            && let Some(service) = issuers.record_stale(resource_claim.name, token, highest)
         {
             self.detail = format!("{TOKENS_WENT_BACK_DETAIL} {service}: {}", self.detail);
         }
@@ -354,5 +343,5 @@ pub(crate) fn report(
             ..EventRemarks::default()
         },
     };
-    metrics.refusal_with(event, &remarks);
+    metrics.refusal(event, &remarks);
 }

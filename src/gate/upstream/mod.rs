@@ -75,17 +75,6 @@ pub struct UpstreamConn {
     slot: ConnSlot,
 }
 
-/// One of several pipelined requests in one buffer of outgoing bytes: see [`UpstreamConn::send_queued`].
-#[derive(Debug)]
-pub struct QueuedRequest<'k> {
-    /// The flight of this request.
-    pub flight: Flight<'k>,
-    /// The offset of the request's first byte among all bytes that the connection sends.
-    pub begins: u64,
-    /// The offset after its last byte; `u64::MAX` while that is not known.
-    pub ends: u64,
-}
-
 /// After this time a connection is replaced, also if it is always busy: the backend's name may lead elsewhere
 /// by now, or its certificate may have been replaced.
 const AGE_MAX: Duration = Duration::from_secs(60);
@@ -207,24 +196,6 @@ impl UpstreamConn {
             flight.uncommit();
         }
         SendOutcome::of(result, all_taken)
-    }
-
-    /// Sends from the front of `outbox`, which holds these pipelined requests in this order.
-    ///
-    /// Each request commits before a system call that could carry its last byte. If the socket did not take that byte,
-    /// the commit is undone right after the call. If a request may not commit, only the bytes before it are sent. Once
-    /// that request is at the front, the result is [`SendOutcome::Cut`].
-    ///
-    /// With TLS, a record can't be changed after the socket has taken a part of it ([`NetStream::sealed`]). If a request
-    /// that ends in such a record may not commit, the rest of the record must not be sent. The result is then
-    /// [`SendOutcome::Cut`] too, and the connection must be dropped.
-    pub fn send_queued<'r, 'k: 'r>(
-        &mut self,
-        requests: impl Iterator<Item = &'r mut QueuedRequest<'k>>,
-        outbox: &mut ByteBuf,
-    ) -> SendOutcome {
-        let requests = requests.map(|request| (&mut request.flight, request.begins..request.ends));
-        self.send_in_order(requests, outbox)
     }
 
     /// Decides whether the next write may leave bytes in the kernel for which the backend has no room yet. That is

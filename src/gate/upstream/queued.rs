@@ -1,4 +1,4 @@
-//! Sends pipelined requests from one *outbox*, a buffer of outgoing bytes: see [`UpstreamConn::send_queued`].
+//! Sends pipelined requests from one *outbox*, a buffer of outgoing bytes: see [`UpstreamConn::send_in_order`].
 //!
 //! Each request has a [`Flight`], the record of its admission, and *commits* it just before its last byte is sent.
 //! Until that *commit point*, a higher token can *cut* (abort) the request. So one system call may carry only requests
@@ -90,7 +90,16 @@ pub(crate) fn send<'r, F: CommitPoint + 'r>(
 }
 
 impl UpstreamConn {
-    /// Like [`UpstreamConn::send_queued`], but each request is given as its flight and its range of bytes.
+    /// Sends from the front of `outbox`, which holds these pipelined requests in this order. Each is given as its flight and its
+    /// range among all bytes that the connection sends.
+    ///
+    /// Each request commits before a system call that could carry its last byte. If the socket did not take that byte,
+    /// the commit is undone right after the call. If a request may not commit, only the bytes before it are sent. Once
+    /// that request is at the front, the result is [`SendOutcome::Cut`].
+    ///
+    /// With TLS, a record can't be changed after the socket has taken a part of it ([`NetStream::sealed`]). If a request
+    /// that ends in such a record may not commit, the rest of the record must not be sent. The result is then
+    /// [`SendOutcome::Cut`] too, and the connection must be dropped.
     #[inline]
     pub(crate) fn send_in_order<'r, 'k: 'r>(
         &mut self,

@@ -30,17 +30,8 @@ pub type LocalKeeper = Arc<CachePadded<Arc<Keeper>>>;
 
 impl CurrentKeeper {
     /// Starts with this keeper.
-    #[must_use]
-    pub fn new(keeper: Arc<Keeper>) -> Arc<CurrentKeeper> {
-        CurrentKeeper::of_ledger(
-            keeper,
-            Arc::new(MetadataStore::in_memory()),
-            EtcdHealth::default(),
-        )
-    }
-
-    /// Like [`CurrentKeeper::new`], with the parts of the ledger that outlast a keeper.
-    pub(crate) fn of_ledger(
+    /// The other arguments are the parts of the ledger that outlast a keeper.
+    pub(crate) fn new(
         keeper: Arc<Keeper>,
         metadata_lists: Arc<MetadataStore>,
         etcd: EtcdHealth,

@@ -71,13 +71,13 @@ impl<'k> FenceRef<'k> {
     /// The commit point at this fence. If this returns false, the request must not go on.
     #[inline]
     pub fn commit(&self) -> bool {
-        self.fence.door.commit_in(self.claim, Some(self.generation))
+        self.fence.door.commit(self.claim, Some(self.generation))
     }
 
     /// Whether the request could commit at this moment.
     #[inline(always)]
     pub fn is_open(&self) -> bool {
-        self.fence.door.admits_in(self.claim, Some(self.generation))
+        self.fence.door.admits(self.claim, Some(self.generation))
     }
 
     /// Whether the request may take the fast path: it could commit, and the highest token has a known holder.

@@ -322,12 +322,8 @@ impl<'k> Flight<'k> {
     }
 
     /// Ends a flight whose response is lost. A committed flight is in doubt from now on (S6). Any other is cut.
-    pub fn lose(self) {
-        drop(self);
-    }
-
-    /// Like [`Flight::lose`], with details for the event.
-    pub fn lose_known(mut self, lost: &LostResponse<'_>) {
+    /// `lost` has the details for the event. Dropping the flight does the same without them.
+    pub fn lose(mut self, lost: &LostResponse<'_>) {
         if let Some(keeper) = self.keeper
             && std::mem::take(&mut self.committed)
         {
@@ -335,7 +331,7 @@ impl<'k> Flight<'k> {
         }
     }
 
-    /// Like [`Flight::lose_known`], in a recorded session. Once `session` is dropped, the doubt can end early: when the
+    /// Like [`Flight::lose`], in a recorded session. Once `session` is dropped, the doubt can end early: when the
     /// store confirms that the session is gone.
     pub(crate) fn lose_in_session(mut self, session: &mut RecordedSession, lost: &LostResponse<'_>) {
         if let Some(keeper) = self.keeper

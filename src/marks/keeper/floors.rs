@@ -160,7 +160,7 @@ fn raise_floors_in_memory(fences: &FenceSet, change: &FloorChange) {
         tracing::info!(
             pattern,
             format,
-            "marks are forgotten below a new floor; versions up to 0.3.0 refuse these marks"
+            "marks are forgotten below a new floor"
         );
     }
     fences.floors.store(Arc::new(before.with_change(change)));

@@ -22,7 +22,7 @@ use crate::observe::events::RaiseSource;
 use crate::observe::statement::RaiserInfo;
 
 /// The lock services of the configuration. No method blocks.
-pub trait TokenIssuers: Debug + Send + Sync {
+pub trait TokenIssuers: Any + Debug + Send + Sync {
     /// Whether only the present holder's token may raise this resource.
     fn must_confirm(&self, resource: &str) -> bool;
 
@@ -33,27 +33,17 @@ pub trait TokenIssuers: Debug + Send + Sync {
     fn describe_lock(&self, resource: &str) -> Option<String>;
 
     /// Reports that the resource has seen a higher token, perhaps its first.
-    fn note_raise(&self, resource: &str);
+    fn record_raise(&self, resource: &str);
 
     /// Reports that the resource has no mark any more.
-    fn note_forgotten(&self, _resource: &str) {}
+    fn record_forgotten(&self, resource: &str);
 
     /// Whether the resource's lock was free when it was first checked, and has had no holder since.
-    fn is_unheld(&self, _resource: &str) -> bool {
-        false
-    }
+    fn is_unheld(&self, resource: &str) -> bool;
 
     /// Reports that a token was below `highest`. If the resource's lock service has gone back to lower tokens, this
     /// returns the service's name.
-    fn note_stale(&self, _resource: &str, _token: Token, _highest: Token) -> Option<String> {
-        None
-    }
-
-    /// Lets the code that watches the locks downcast this object to the concrete type.
-    #[doc(hidden)]
-    fn as_any(&self) -> &dyn Any {
-        &()
-    }
+    fn record_stale(&self, resource: &str, token: Token, highest: Token) -> Option<String>;
 }
 
 /// What a lock service has said about the lock of a resource.
@@ -95,7 +85,7 @@ impl CurrentIssuers {
 
     pub(super) fn record_raise(&self, resource: &str) {
         if let Some(issuers) = self.get() {
-            issuers.note_raise(resource);
+            issuers.record_raise(resource);
         }
     }
 }
@@ -116,10 +106,10 @@ impl Keeper {
 
     pub(crate) fn record_forgotten(&self, resource: &str) {
         let Some(issuers) = self.issuers.get() else { return };
-        issuers.note_forgotten(resource);
+        issuers.record_forgotten(resource);
         // The resource may have come back meanwhile.
         if self.fences.get(resource).is_some() {
-            issuers.note_raise(resource);
+            issuers.record_raise(resource);
         }
     }
 

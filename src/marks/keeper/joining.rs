@@ -143,7 +143,7 @@ impl Keeper {
             asked_at: self.clock.moment(reply.sent_at),
             proposal: ProposalOutcome::of(reply.has_raised, reply.wrote_pending_change, reply.before),
             is_unheld: issuers
-                .inspect(|issuers| issuers.note_raise(&join.name))
+                .inspect(|issuers| issuers.record_raise(&join.name))
                 .is_some_and(|issuers| issuers.is_unheld(&join.name)),
         }
     }

@@ -227,12 +227,6 @@ impl Keeper {
         self.ownership.wake_all();
     }
 
-    /// The clock that all moments of this keeper are on.
-    #[must_use]
-    pub fn clock(&self) -> Clock {
-        self.clock
-    }
-
     /// How many fences there are.
     #[must_use]
     pub fn fences(&self) -> usize {
@@ -289,12 +283,6 @@ impl Keeper {
             wakers.extend(active.wakers(WaiterKind::CommittedEarly));
         });
         wakers.into_iter().for_each(std::task::Waker::wake);
-    }
-
-    /// The latest raise of a resource, if it is remembered.
-    #[must_use]
-    pub fn last_raise(&self, resource: &str) -> Option<LastRaise> {
-        self.raises.last(self.fences.key(resource))
     }
 
     /// Explains why a token is stale; see [`RaiseLog::explain_stale`].

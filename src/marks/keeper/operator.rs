@@ -252,18 +252,11 @@ impl Keeper {
     /// Sets a mark, also to a lower token. It aborts the admitted requests that can still be aborted, and waits for all
     /// others, whatever their token. It then stores the mark with its audit record, and returns the highest token seen
     /// before.
+    /// With `expected`, it changes nothing if the highest token is no longer that one.
     ///
     /// # Errors
-    /// [`OperatorError::ResetUnderWay`], also if another gate has changed the mark first, and [`OperatorError::NotOwner`].
-    pub async fn reset(self: &Arc<Self>, request: ResetRequest) -> Result<Option<Token>, OperatorError> {
-        match self.compare_and_reset(request, None).await? {
-            ResetOutcome::Done(before) => Ok(before),
-            ResetOutcome::MarkChanged => Err(OperatorError::ResetUnderWay),
-        }
-    }
-
-    /// Like [`Keeper::reset`], but it changes nothing if the highest token is no longer `expected`.
-    pub(crate) async fn compare_and_reset(
+    /// [`OperatorError::ResetUnderWay`] and [`OperatorError::NotOwner`].
+    pub(crate) async fn reset(
         self: &Arc<Self>,
         request: ResetRequest,
         expected: Option<Token>,

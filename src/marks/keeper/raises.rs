@@ -170,10 +170,6 @@ impl RaiseLog {
         self.latest.lock().remove(key);
     }
 
-    pub(super) fn last(&self, key: ResourceKey) -> Option<LastRaise> {
-        self.latest.lock().get(key).map(|origin| origin.raise)
-    }
-
     /// The record of this token's origin, if it is the resource's latest remembered token.
     pub(super) fn record_for(&self, key: ResourceKey, token: Token) -> RaisedBy {
         self.latest.lock().get(key)?.record_for(token)
@@ -189,7 +185,7 @@ impl RaiseLog {
         origin: &TokenOrigin,
     ) {
         let raise = details_without_drain(name, token, format, Some(token), origin.raise.by);
-        self.metrics.raise_by(raise, &origin.raiser);
+        self.metrics.raise(raise, &origin.raiser);
     }
 
     /// Reports a raise that has become durable, after its wait for older writes.
@@ -208,7 +204,7 @@ impl RaiseLog {
             drained: done.drained,
             by: done.origin.raise.by,
         };
-        self.metrics.raise_by(raise, &done.origin.raiser);
+        self.metrics.raise(raise, &done.origin.raiser);
     }
 
     /// Reports a raise that has not had to wait for older writes at this gate.
@@ -221,7 +217,7 @@ impl RaiseLog {
     ) {
         let raise = details_without_drain(name, level.token, level.format, before, origin.raise.by);
         self.metrics.drain_seconds.observe(Duration::ZERO);
-        self.metrics.raise_by(raise, &origin.raiser);
+        self.metrics.raise(raise, &origin.raiser);
     }
 
     /// Reports a durable reset. The handler of the operator's request can't do that, because the operator may have

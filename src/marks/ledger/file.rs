@@ -81,24 +81,12 @@ impl FileLedger {
     ///
     /// A full disk is no error: the marks are read, and each change is refused until there is room.
     ///
-    /// The journal starts with the first call of [`Ledger::footprint`]. After a crash before that call, new holders of
-    /// all resources wait.
+    /// A `Keeper` must admit all writes, and report the resources that it uses. So a run that ends before its `Keeper`
+    /// exists has used no resource.
     ///
     /// # Errors
     /// [`FileOpenError`]: another gate uses the folder, or the marks can't be trusted.
-    pub fn open(
-        path: &Path,
-        settle_after: Duration,
-        on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
-        on_mark: &mut dyn FnMut(&str, Mark),
-    ) -> Result<(FileLedger, RunMarker), FileOpenError> {
-        FileLedger::open_as(false, path, settle_after, on_commit, on_mark)
-    }
-
-    /// Like [`FileLedger::open`]. `is_for_keeper` promises that all writes are admitted by a `Keeper`, which reports
-    /// the resources that it uses. So a run that ends before its `Keeper` exists has used no resource.
-    pub(crate) fn open_as(
-        is_for_keeper: bool,
+    pub(crate) fn open(
         path: &Path,
         settle_after: Duration,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
@@ -107,8 +95,8 @@ impl FileLedger {
         let folder = LockedFolder::lock(path)?;
         let file = folder.marks();
         create_if_new(&folder)?;
-        let (writer, found, floors) = begin(folder, is_for_keeper, settle_after, on_commit, on_mark)
-            .map_err(|error| error.into_open_error(&file))?;
+        let (writer, found, floors) =
+            begin(folder, settle_after, on_commit, on_mark).map_err(|error| error.into_open_error(&file))?;
         writer
             .folder
             .check_in_place(&writer.disk)
@@ -228,7 +216,6 @@ fn create_if_new(folder: &LockedFolder) -> Result<(), FileOpenError> {
 /// Also returns how the last run has ended, and the floors.
 fn begin(
     mut folder: LockedFolder,
-    is_for_keeper: bool,
     settle_after: Duration,
     on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     on_mark: &mut dyn FnMut(&str, Mark),
@@ -254,9 +241,7 @@ fn begin(
         (!found.clean || head.journal.is_some()).then(|| store.journal(&head, folder.has_journal_flag())),
         now,
     );
-    if is_for_keeper {
-        journal.apply(JournalEvent::Begin, now);
-    }
+    journal.apply(JournalEvent::Begin, now);
     let begun = match no_room {
         None => write_marker(&mut folder, &store, &head.marked(marker), &mut journal),
         Some(error) => Err(FailedCommit {

@@ -180,7 +180,7 @@ pub enum LedgerError {
     Closed,
 }
 
-/// Everything in a ledger except its floors, read while no gate used it. The default stands for a ledger that
+/// Everything in a ledger, read while no gate used it. The default stands for a ledger that
 /// doesn't exist yet.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LedgerContents {
@@ -190,13 +190,8 @@ pub struct LedgerContents {
     pub resets: Vec<AuditEntry>,
     /// How the latest run has ended.
     pub found: RunMarker,
-}
-
-/// [`LedgerContents`] and the floors. Code that moves marks to another ledger must move the floors too.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LedgerSnapshot {
-    pub(crate) contents: LedgerContents,
-    pub(crate) floors: Floors,
+    /// The floors of the forgotten marks.
+    pub floors: Floors,
 }
 
 /// The largest `settle_after` of all configurations that this process has had. It never shrinks, because a

@@ -207,24 +207,20 @@ impl TokenIssuers for WatchedServices {
         self.of(resource)?.0.config.describe_lock(resource)
     }
 
-    fn note_raise(&self, resource: &str) {
+    fn record_raise(&self, resource: &str) {
         if let Some((service, _)) = self.of(resource).filter(|(service, _)| service.config.watch) {
             service.remember(resource, None);
         }
     }
 
-    fn note_forgotten(&self, resource: &str) {
+    fn record_forgotten(&self, resource: &str) {
         self.of(resource).inspect(|(service, _)| service.forget(resource));
     }
 
-    fn note_stale(&self, resource: &str, token: Token, highest: Token) -> Option<String> {
+    fn record_stale(&self, resource: &str, token: Token, highest: Token) -> Option<String> {
         let (service, _) = self.of(resource)?;
         let went_back = service.evidence.lock().record_stale(resource, token, highest);
         went_back.then(|| service.config.name.clone())
-    }
-
-    fn as_any(&self) -> &dyn Any {
-        self
     }
 
     fn is_unheld(&self, resource: &str) -> bool {
@@ -243,7 +239,7 @@ impl WatchedService {
         let issuers = keeper.issuers();
         let services = issuers
             .iter()
-            .filter_map(|issuers| issuers.as_any().downcast_ref::<WatchedServices>());
+            .filter_map(|issuers| (&**issuers as &dyn Any).downcast_ref::<WatchedServices>());
         services
             .flat_map(|all| &all.0)
             .map(|(service, _)| Arc::clone(service))

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-use super::{EventBus, EventPosition, EventRemarks, EventRing, FOLLOWERS_MAX, GateEvent, GateEventKind};
+use super::{EventBus, EventPosition, EventRing, FOLLOWERS_MAX, GateEvent, GateEventKind};
 
 /// A subscription to the events. Dropping it unsubscribes.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub struct EventSubscriber {
 }
 
 /// One item that a subscriber receives.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub enum SubscriberMessage {
     /// An event.
     Event(Arc<GateEvent>),
@@ -99,7 +99,7 @@ impl EventRing {
         }
     }
 
-    fn after(&self, seen: u64) -> Option<&(Arc<GateEvent>, EventRemarks)> {
+    fn after(&self, seen: u64) -> Option<&Arc<GateEvent>> {
         let at = usize::try_from(seen + 1 - self.oldest()).ok()?;
         self.kept.get(at)
     }
@@ -116,15 +116,7 @@ impl EventSubscriber {
     }
 
     /// The next item for this subscriber. With `Pending`, its waker is registered.
-    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<SubscriberMessage> {
-        self.poll_with_remarks(cx).map(|(message, _)| message)
-    }
-
-    /// Like [`EventSubscriber::poll_next`], with details about the clients behind a refusal or a new highest token.
-    pub(crate) fn poll_with_remarks(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<(SubscriberMessage, EventRemarks)> {
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<SubscriberMessage> {
         let mut wakers = Vec::new();
         let events = self.events.clone();
         let mut state = events.0.state.lock();
@@ -140,25 +132,24 @@ impl EventSubscriber {
         next.map_or(Poll::Pending, Poll::Ready)
     }
 
-    fn next(&mut self, state: &EventRing) -> Option<(SubscriberMessage, EventRemarks)> {
-        let plain = |message| Some((message, EventRemarks::default()));
+    fn next(&mut self, state: &EventRing) -> Option<SubscriberMessage> {
         if let Some(gap) = self.missed.take() {
-            return plain(SubscriberMessage::Missed(gap));
+            return Some(SubscriberMessage::Missed(gap));
         }
         let oldest = state.oldest();
         if self.seen + 1 < oldest {
             let gap = EventGap::TooSlow(oldest - 1 - self.seen);
             self.seen = oldest - 1;
-            return plain(SubscriberMessage::Missed(gap));
+            return Some(SubscriberMessage::Missed(gap));
         }
-        if let Some((event, remarks)) = state.after(self.seen) {
+        if let Some(event) = state.after(self.seen) {
             self.seen = event.sequence;
-            return Some((SubscriberMessage::Event(Arc::clone(event)), remarks.clone()));
+            return Some(SubscriberMessage::Event(Arc::clone(event)));
         }
         if !std::mem::replace(&mut self.was_told_role, true)
             && let Some((at_ms, what)) = state.ownership.clone()
         {
-            return plain(SubscriberMessage::Ownership { at_ms, what });
+            return Some(SubscriberMessage::Ownership { at_ms, what });
         }
         None
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::base::{Reason, Token, TokenFormat};
+use crate::observe::statement::EventRemarks;
 
 /// The longest text in an event. Longer texts are cut, and end with `…`.
 pub const TEXT_BYTES_MAX: usize = 512;
@@ -42,7 +43,7 @@ impl Deref for BoundedText {
 }
 
 /// An event.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct GateEvent {
     /// The event's number: one more than that of the event before.
     pub sequence: u64,
@@ -50,6 +51,8 @@ pub struct GateEvent {
     pub at_ms: u64,
     /// What has happened.
     pub what: GateEventKind,
+    /// Empty unless it is a raise or a refusal.
+    pub remarks: EventRemarks,
 }
 
 /// The kinds of events, with their details.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::observe::events::{BoundedText, RaiseSource};
+use crate::observe::statement::RaiserInfo;
 
 /// How many hand-overs of one resource are kept.
 const HAND_OVERS_MAX: usize = 32;
@@ -42,6 +43,8 @@ pub enum HandOverCause {
         by: RaiseSource,
         /// How long the raise waited for older writes, and for the new mark to be stored.
         drained: Duration,
+        /// More about the request that has brought the token.
+        raiser: RaiserInfo,
     },
     /// An operator has set the mark.
     Reset {
@@ -107,6 +110,7 @@ mod tests {
             let cause = HandOverCause::Raise {
                 by,
                 drained: Duration::ZERO,
+                raiser: Default::default(),
             };
             timeline.push(HandOver {
                 at_ms: n * step_ms,

@@ -10,7 +10,7 @@ use crate::config::{ListenerConfig, UpstreamCredentials};
 use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::why::{describe_token, describe_token_source};
 use crate::decide::rules::{
-    AnyRule, ClientIdentity, HttpRule, HttpRuleInput, ReadPolicy, RequestContent, RuleScratch, S3Extraction,
+    ClientIdentity, HttpRule, HttpRuleInput, ReadPolicy, RequestContent, RuleScratch, S3Extraction,
     is_field_name,
 };
 use crate::gate::{ExplainOutput, ExplainQuery, VerdictUnit};
@@ -34,7 +34,6 @@ pub fn explain(
     listener: &ListenerConfig,
     settings: &HttpSettings,
     asked: &ExplainQuery,
-    body: &[u8],
 ) -> Result<String, String> {
     let [method, url] = &asked.words[..] else {
         return Err(
@@ -55,8 +54,8 @@ pub fn explain(
         listener,
         settings,
         asked,
-        body,
-        body_bytes_max: listener.added.max_body_bytes,
+        body: asked.body.as_deref().unwrap_or_default(),
+        body_bytes_max: settings.keys.limits.max_body_bytes,
     };
     let mut findings = ExplainOutput::default();
     let is_write = describe(explained, &head(target), &head(url), &mut findings);

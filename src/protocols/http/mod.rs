@@ -34,15 +34,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-pub use self::client::HttpPeer;
-use self::client::{ConnectedPeer, RequestWorkspace};
+use self::client::{HttpPeer, RequestWorkspace};
 pub use self::gate_response::HttpRefusal;
 pub use self::settings::{
     CommitPointSetting, ErrorFormat, HttpKeys, HttpLimits, HttpSettings, RedirectPolicy, UpgradePolicy,
 };
 use crate::base::IdleFlag;
 use crate::config::{CheckedListener, ConfigReader, ListenerConfig, UpstreamCredentials};
-use crate::decide::rules::{HttpRules, RuleList};
+use crate::decide::rules::{HttpRules, S3Domains};
 use crate::gate::upstream::UpstreamPool;
 use crate::gate::{self, CurrentGate, ExplainQuery, Protocol, RefusedHost};
 use crate::net::WatchedFiles;
@@ -83,21 +82,16 @@ impl Protocol for Http {
         settings.credentials().map(UpstreamCredentials::watched)
     }
 
+    fn s3_domains(settings: &HttpSettings) -> Option<&S3Domains> {
+        settings.rules.s3.as_ref()
+    }
+
     fn explain(
         listener: &ListenerConfig,
         settings: &HttpSettings,
         asked: &ExplainQuery,
     ) -> Result<String, String> {
-        explain::explain(listener, settings, asked, &[])
-    }
-
-    fn explain_with_body(
-        listener: &ListenerConfig,
-        settings: &HttpSettings,
-        asked: &ExplainQuery,
-        body: &[u8],
-    ) -> Result<String, String> {
-        explain::explain(listener, settings, asked, body)
+        explain::explain(listener, settings, asked)
     }
 
     fn core(gate: &HttpGate) -> HttpCore {
@@ -111,7 +105,7 @@ impl Protocol for Http {
         settings: &HttpSettings,
         host: RefusedHost,
     ) -> impl Future<Output = io::Result<()>> + Send + use<> {
-        let is_s3 = settings.rules.former().s3.is_some();
+        let is_s3 = settings.rules.s3.is_some();
         host.respond(move |host, start| Some(other_host::response(host, start, is_s3)))
     }
 
@@ -123,8 +117,7 @@ impl Protocol for Http {
     ) {
         let _best_effort = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let serving = current_gate.get();
-        let Some((stream, mut peer)) = ConnectedPeer::accept(&serving.gate, socket, address, &idle).await
-        else {
+        let Some((stream, mut peer)) = HttpPeer::accept(&serving.gate, socket, address, &idle).await else {
             return;
         };
         if let Some((stream, inbox)) = h1::serve(&current_gate, serving, stream, &mut peer, &idle).await {

@@ -79,7 +79,6 @@ pub(crate) trait ClientSide: Send {
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 
     /// Whether the client has closed its side of the connection, in cases that [`ClientSide::poll_gone`] misses.
-    #[doc(hidden)]
     fn has_ended(&self) -> bool {
         false
     }

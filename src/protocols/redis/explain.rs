@@ -120,7 +120,7 @@ pub fn explain(
         .all()
         .map(|claim| claim.rule)
         .chain(scratch.claims.rule());
-    if matched_rules.any(|rule| rules.former.scope(&rules.rules[rule]) == TokenScope::Transaction) {
+    if matched_rules.any(|rule| rules.rules[rule].scope == TokenScope::Transaction) {
         let scope = "transaction: a token counts only as FENCE at the start of this command's MULTI, and is compared again at EXEC";
         lines.add("scope", scope);
     }

@@ -87,6 +87,7 @@ impl Protocol for Redis {
         settings: &RedisSettings,
         asked: &ExplainQuery,
     ) -> Result<String, String> {
+        asked.refuse_body()?;
         explain::explain(listener, settings, asked)
     }
 

@@ -8,14 +8,14 @@ use super::credentials::{RedisCredentialKeys, RedisUser};
 use super::warnings::{may_have_keys, warning_about_name, warning_about_passing, warning_in_rule};
 use crate::base::url::UrlHost;
 use crate::config::{
-    ActionOrPass, CheckedListener, Choice, CommonRuleKeys, ConfigReader, Count, File, Flag, FormatKeys, Lint,
+    CheckedListener, Choice, CommonRuleKeys, ConfigReader, Count, DrainDelays, File, Flag, FormatKeys, Lint,
     Linted, List, ListOfRules, ListenerKeys, Optional, ParsedRule, PlacedValue, Positive, ProofCoverage,
     RedisUrl, ScalarForm, SentinelKeys, Text, TokenExpression, True, UnmatchedKeys, UpstreamCredentials,
     UpstreamKeys, build_rules, fences_of, settle_after, warn_of_hidden_rules, warn_of_shadows,
     warning_about_resource,
 };
 use crate::decide::rules::redis::{KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules};
-use crate::decide::rules::{FormerRules, ReadPolicy, RuleAction, RuleTerms, TokenScope};
+use crate::decide::rules::{ReadPolicy, RuleAction, RuleTerms, TokenScope};
 use crate::{scalars, section};
 
 /// The checked keys of a listener for Redis.
@@ -134,7 +134,7 @@ section! {
         fold_case: Flag = "false",
         /// deny refuses the writes that the rule matches. pass is for commands that need no fence: they go through
         /// with or without a token, and no holder waits for them. Such a rule must list its commands.
-        action: ActionOrPass = "fence",
+        action: Choice<RuleAction> = "fence",
     }
 }
 
@@ -277,15 +277,13 @@ impl RedisRuleKeys {
             token,
         };
         let about = (&self.places, self.action);
-        let fences = match reader.passes(&self.places, &self.r#match.places, "commands") {
-            true => {
-                let commands = self.r#match.commands.iter().flatten().map(|name| &**name);
-                let warning = warning_about_passing(commands, self.r#match.undeclared_keys);
-                reader.warn_at_value(&self.places, "action", warning);
-                Vec::new()
-            }
-            false => fences_of(reader, about, single, self.fences.take(), one)?,
-        };
+        let fences = fences_of(reader, about, single, self.fences.take(), one)?;
+        if self.action == RuleAction::Pass {
+            reader.check_passed_list(&self.places, &self.r#match.places, "commands");
+            let commands = self.r#match.commands.iter().flatten().map(|name| &**name);
+            let warning = warning_about_passing(commands, self.r#match.undeclared_keys);
+            reader.warn_at_value(&self.places, "action", warning);
+        }
         self.r#match.warn(reader, self.action, &fences);
         for token in fences.iter().map(|fence| &fence.token) {
             let is_unused = self.scope == TokenScope::Transaction && token.pattern.is_some();
@@ -308,6 +306,7 @@ impl RedisRuleKeys {
                 action: self.action,
                 reads: self.reads,
                 fold_case: self.fold_case,
+                scope: self.scope,
                 ..terms
             },
             keys: self.r#match.keys.clone(),
@@ -336,7 +335,8 @@ pub fn check(reader: &mut ConfigReader, keys: RedisKeys) -> Option<CheckedListen
         settle_after,
     )?;
     let read = keys.rules.as_deref().unwrap_or_default();
-    let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RedisRuleKeys::build);
+    let drain = DrainDelays::without_stall(settle_after);
+    let (mut rules, fences) = build_rules(reader, &keys.listener, drain, read, RedisRuleKeys::build);
     warn_of_shadows(reader, read, &rules, |rule, earlier| {
         rule.shadow(earlier.iter().copied())
     });
@@ -361,9 +361,8 @@ pub fn check(reader: &mut ConfigReader, keys: RedisKeys) -> Option<CheckedListen
                 RedisRules {
                     rules: rules.into(),
                     unmatched: keys.unmatched,
-                    former: FormerRules::with_guards(reader.guards())
-                        .observing(reader.added.only_observes)
-                        .with_scopes(read.iter().map(|rule| rule.keys.scope)),
+                    listener: reader.listener_terms(),
+                    ..RedisRules::default()
                 }
                 .with_shortcuts(),
             ),

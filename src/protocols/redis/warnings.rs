@@ -78,7 +78,7 @@ pub(super) fn warning_in_rule(name: &str, has_keys: bool, action: RuleAction) ->
         RuleAction::Deny if is_strange() => {
             "is not the name of a known command; the rule denies it only if the server has this very name"
         }
-        RuleAction::Deny | RuleAction::Fence => return None,
+        RuleAction::Deny | RuleAction::Fence | RuleAction::Pass => return None,
     };
     Some(format!("{} {warning}", name.to_ascii_uppercase()))
 }

@@ -234,12 +234,6 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         self.scope = self.scope.or(Some(self.scope_of_rule()));
     }
 
-    /// The client has sent a token in its open session.
-    pub fn renew(&mut self, token: &[u8]) {
-        Arc::make_mut(&mut self.login).renewed = Some(token.to_vec());
-        self.judge();
-    }
-
     /// A statement has changed what the client says about its session.
     pub(crate) fn change_login(&mut self, login: DatabaseLogin) {
         self.login = Arc::new(login);
@@ -272,7 +266,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
 
     /// Whether the listener has `mode: observe`.
     pub(crate) fn only_observes(&self) -> bool {
-        self.gate().listener.added.only_observes
+        self.gate().listener.only_observes()
     }
 
     /// The session's rule.

@@ -18,12 +18,12 @@ pub(crate) struct SqlSessionId {
     pub format: u32,
     /// The server, as `upstream.url` names it.
     pub server: String,
-    /// The address that the server's name has led to. Gates before 0.8.0 ignore it, and ask by the name.
+    /// The address that the server's name has led to. Without it, the probe asks by the name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
     /// Tells the server from all others, and from itself after a restart.
     pub run: String,
-    /// Tells apart copies of a server with the same `run`. Gates before 0.10.0 neither write nor compare it.
+    /// Tells apart copies of a server with the same `run`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
     /// The server's number for the session.
@@ -31,11 +31,10 @@ pub(crate) struct SqlSessionId {
     /// When the session began, if the server reuses the numbers of sessions.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub start: String,
-    /// Identifies the session's user. It is set if a server may hide a session even from the same user. Gates before
-    /// 0.11.0 neither write nor compare it.
+    /// Identifies the session's user. It is set if a server may hide a session even from the same user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// The session's database, if `remote_parts` can differ between databases. Gates before 0.7.0 didn't record it.
+    /// The session's database, if `remote_parts` can differ between databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database: Option<String>,
     /// The extensions or engines through which the session's work may reach another server: see `proof/remote.rs`.

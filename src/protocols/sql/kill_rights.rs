@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering::Relaxed;
 /// Which sessions the gate's own user can kill. Both flags are false before the first test. They guard no other memory,
 /// so relaxed ordering is enough.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct KillRights {
     own_sessions: AtomicBool,
     all_sessions: AtomicBool,

@@ -67,7 +67,6 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
     /// See [`Protocol::ABOUT`].
     const ABOUT: &'static str;
     /// Whether the gate has errors that all clients take for a lost connection.
-    #[doc(hidden)]
     const HAS_OUTAGE_ERRORS: bool = true;
 
     /// The keys of a listener.
@@ -84,71 +83,45 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
     ) -> Option<CheckedListener<SqlSettings<Self::Options>>>;
 
     /// See [`Protocol::refuse_host`].
-    #[doc(hidden)]
-    fn refuse_host(host: RefusedHost) -> impl Future<Output = io::Result<()>> + Send {
-        host.respond_to_preface()
-    }
+    fn refuse_host(host: RefusedHost) -> impl Future<Output = io::Result<()>> + Send;
 
     /// See [`Protocol::search`].
-    #[doc(hidden)]
-    fn search(_guide: SearchHandle, _options: &Self::Options) -> Option<PrimarySearch> {
-        None
-    }
+    fn search(guide: SearchHandle, options: &Self::Options) -> Option<PrimarySearch>;
 
     /// See [`Protocol::records_sessions`].
-    #[doc(hidden)]
-    fn records_sessions(_options: &Self::Options) -> bool {
-        false
-    }
+    fn records_sessions(options: &Self::Options) -> bool;
 
     /// Whether the gate has a user of its own.
-    #[doc(hidden)]
     fn has_user(options: &Self::Options) -> bool {
         Self::own_user(options).is_some()
     }
 
     /// The name of the gate's own user, and which sessions it can kill.
-    #[doc(hidden)]
-    fn own_user(_options: &Self::Options) -> Option<(&str, &KillRights)> {
-        None
-    }
+    fn own_user(options: &Self::Options) -> Option<(&str, &KillRights)>;
 
     /// The names in `upstream.proof_covers`.
-    #[doc(hidden)]
-    fn proof_covers(_options: &Self::Options) -> &[String] {
-        &[]
-    }
+    fn proof_covers(options: &Self::Options) -> &[String];
 
     /// Asks an idle server for the extensions or engines through which work can reach another server (`proof/remote.rs`).
     /// An open transaction may be replaced by an empty one. `_response_len` bytes at the front of the inbox are for the
     /// client.
-    #[doc(hidden)]
     fn remote_parts(
         &self,
-        _server: &mut UpstreamConn,
-        _response_len: usize,
-        _conversation: &Self::Conversation,
-    ) -> impl Future<Output = Result<Vec<String>, SqlSessionEnd>> + Send {
-        async { Ok(Vec::new()) }
-    }
+        server: &mut UpstreamConn,
+        response_len: usize,
+        conversation: &Self::Conversation,
+    ) -> impl Future<Output = Result<Vec<String>, SqlSessionEnd>> + Send;
 
     /// See [`Protocol::prove`].
-    #[doc(hidden)]
     fn prove(
-        _gate: &Gate<SqlProtocol<Self>>,
-        _orphans: &[Arc<OrphanedSession>],
-    ) -> impl Future<Output = Vec<ProbeFinding>> + Send {
-        async { Vec::new() }
-    }
+        gate: &Gate<SqlProtocol<Self>>,
+        orphans: &[Arc<OrphanedSession>],
+    ) -> impl Future<Output = Vec<ProbeFinding>> + Send;
 
     /// See [`Protocol::try_login`].
-    #[doc(hidden)]
-    fn try_login(_gate: &Gate<SqlProtocol<Self>>) -> impl Future<Output = OwnLoginStatus> + Send {
-        async { OwnLoginStatus::Absent }
-    }
+    fn try_login(gate: &Gate<SqlProtocol<Self>>) -> impl Future<Output = OwnLoginStatus> + Send;
 
     /// Admits a session that is outside a transaction, and whose tokens may be new.
-    #[doc(hidden)]
     fn admit_anew<'k>(
         session: &mut SqlSession<'k, Self>,
     ) -> impl Future<Output = Result<Flight<'k>, SqlSessionEnd>> + Send {
@@ -162,13 +135,9 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
     ) -> impl Future<Output = Option<(Self, ClientServerLink<Self::Conversation>)>> + Send;
 
     /// Relays until the session has to end.
-    #[doc(hidden)]
-    fn relay(session: &mut SqlSession<'_, Self>) -> impl Future<Output = SqlSessionEnd> + Send {
-        session.run()
-    }
+    fn relay(session: &mut SqlSession<'_, Self>) -> impl Future<Output = SqlSessionEnd> + Send;
 
     /// Frees what a waiting session doesn't need.
-    #[doc(hidden)]
     fn release_memory(&mut self) {}
 
     /// Looks at the client's next `len` bytes before they go to the server. `is_fenced` says that the session has
@@ -178,17 +147,14 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
     /// The bytes set a token or a resource in a way that the gate would ignore.
     fn screen(
         &mut self,
-        _holder: &mut SqlHolder<'_, Self>,
-        _link: &ClientServerLink<Self::Conversation>,
-        _len: usize,
-        _is_fenced: bool,
-    ) -> Result<ScreenResult, SqlSessionEnd> {
-        Ok(ScreenResult::Fenced)
-    }
+        holder: &mut SqlHolder<'_, Self>,
+        link: &ClientServerLink<Self::Conversation>,
+        len: usize,
+        is_fenced: bool,
+    ) -> Result<ScreenResult, SqlSessionEnd>;
 
     /// Decides whether bytes that are [`ClientInput::Early`] may be pipelined behind the messages that the server works
     /// on. Only a whole message may, and only if it changes neither the session's tokens nor its transaction.
-    #[doc(hidden)]
     fn send_ahead(
         &mut self,
         _holder: &SqlHolder<'_, Self>,
@@ -198,13 +164,11 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
     }
 
     /// Whether the message that begins with `piece` could take effect behind earlier ones that the server still works on.
-    #[doc(hidden)]
     fn commits_ahead(&self, _piece: &[u8], _conversation: &Self::Conversation) -> bool {
         false
     }
 
     /// Notes that this piece goes to the server. The conversation has not seen it yet.
-    #[doc(hidden)]
     fn record_sent(&mut self, _piece: &[u8], _conversation: &Self::Conversation) {}
 
     /// Handles the client's next `len` bytes: a message that may change the session's token or resource.
@@ -287,6 +251,7 @@ impl<D: DatabaseDialect> Protocol for SqlProtocol<D> {
         settings: &Self::Settings,
         asked: &ExplainQuery,
     ) -> Result<String, String> {
+        asked.refuse_body()?;
         explain::explain(listener, &settings.rules, asked)
     }
 

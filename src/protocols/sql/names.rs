@@ -50,9 +50,7 @@ impl SessionNames {
             .iter()
             .copied();
         let names = ReservedNames::new(names.map(|(name, _)| name).chain([reserved]).chain(usual));
-        let harmless = holder
-            .rule()
-            .and_then(|rule| rules.former.harmless_statements.get(rule.index));
+        let harmless = holder.rule().map(|rule| &rule.harmless_statements);
         let mut own = SessionNames(Arc::new(RuleNames {
             harmless: listed(D::WORD, harmless.into_iter().flatten()).unwrap_or_default(),
             names,

@@ -1,28 +1,8 @@
 //! Parses the patterns for databases and users in the `match` of a PostgreSQL or MySQL rule. It warns about the syntax of
 //! `pg_hba.conf` and `GRANT`, such as `all` or `'user'@'host'`, which has no special meaning here.
 
-use crate::config::{
-    ConfigItem, ConfigReader, Lint, Linted, OneOrMore, ScalarKind, Text, ValueKind, ValueShape,
-};
-use crate::decide::rules::database::DatabaseRule;
+use crate::config::{Lint, ScalarKind, Text};
 use crate::decide::rules::{PatternKind, warning_about_glob};
-
-/// One pattern or a list, in the form of [`DatabaseRule::database`].
-#[derive(Clone, Copy, Debug)]
-pub struct DatabasePatterns;
-
-impl ValueKind for DatabasePatterns {
-    type Value = String;
-
-    fn shape() -> ValueShape {
-        OneOrMore::<Linted<NamePatternText>>::shape()
-    }
-
-    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<String> {
-        OneOrMore::<Linted<NamePatternText>>::read(reader, item)
-            .map(|patterns| DatabaseRule::join_patterns(&patterns))
-    }
-}
 
 /// The names of databases or users that a rule takes.
 #[derive(Clone, Copy, Debug)]

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::harmless::listed;
-use super::patterns::{DatabasePatterns, NamePatternText};
+use super::patterns::NamePatternText;
 use crate::config::{
-    Alpn, CheckedListener, Choice, CommonRuleKeys, ConfigReader, Count, DatabaseUrl, Either, Flag,
-    FormatKeys, Linted, List, ListenerKeys, Optional, OwnPassword, ParsedRule, PlacedValue, Positive,
-    ScalarForm, Text, Tlv, TokenExpression, True, UpstreamKeys, accept_proxy, build_rules, fences_of,
-    warning_about_resource,
+    Alpn, CheckedListener, Choice, CommonRuleKeys, ConfigReader, Count, DatabaseUrl, DrainDelays, Either,
+    FenceOrDeny, Flag, FormatKeys, Linted, List, ListenerKeys, OneOrMore, Optional, OwnPassword, ParsedRule,
+    PlacedValue, Positive, ScalarForm, Text, Tlv, TokenExpression, True, UpstreamKeys, accept_proxy,
+    build_rules, fences_of, warning_about_resource,
 };
 use crate::decide::rules::database::{
     DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, ResourceNaming,
 };
-use crate::decide::rules::{FormerRules, RuleAction, RuleTerms, TokenScope, UnmatchedPolicy};
+use crate::decide::rules::{RuleAction, RuleTerms, TokenScope, UnmatchedPolicy};
 use crate::{scalars, section};
 
 /// The checked keys of a listener for a database.
@@ -111,7 +111,7 @@ section! {
         /// Whether the server ignores letter case in the names of databases.
         fold_case: Flag = "false",
         /// deny refuses the sessions that the rule matches.
-        action: Choice<RuleAction> = "fence",
+        action: FenceOrDeny = "fence",
     }
 }
 
@@ -120,7 +120,7 @@ section! {
     pub struct SqlMatchKeys = "match" {
         /// The name of the database. A * stands for any characters. If left out, all databases. A rule with
         /// action: deny can have a list.
-        database: Optional<DatabasePatterns> => "ledger",
+        database: Optional<OneOrMore<Linted<NamePatternText>>> => "ledger",
         /// The name of the user. A * stands for any characters. If left out, all users.
         user: Optional<Linted<NamePatternText>> => "app",
     }
@@ -270,8 +270,8 @@ impl SqlRuleKeys {
         let has_list = self
             .r#match
             .database
-            .as_deref()
-            .is_some_and(DatabaseRule::has_several_patterns);
+            .as_ref()
+            .is_some_and(|patterns| patterns.len() > 1);
         if has_list && self.action != RuleAction::Deny {
             let message =
                 "can be a list only with action: deny; write one rule for each database, or a name with *";
@@ -335,15 +335,22 @@ impl SqlRuleKeys {
     }
 
     fn build(&self, fences: Box<[DatabaseFence]>, terms: RuleTerms) -> DatabaseRule {
-        let pattern = |key: &Option<String>| key.as_deref().unwrap_or("*").to_owned();
+        let any = || "*".to_owned();
         DatabaseRule {
             terms: RuleTerms {
                 action: self.action,
                 fold_case: self.fold_case,
+                scope: self.scope,
                 ..terms
             },
-            database: pattern(&self.r#match.database),
-            user: pattern(&self.r#match.user),
+            databases: self
+                .r#match
+                .database
+                .clone()
+                .unwrap_or_else(|| vec![any()])
+                .into(),
+            user: self.r#match.user.clone().unwrap_or_else(any),
+            harmless_statements: self.harmless_statements.clone().unwrap_or_default(),
             read_only_without_token: self.read_only_without_token,
             fences,
         }
@@ -358,27 +365,22 @@ pub fn check<O>(
     alpn: Alpn,
     options: O,
 ) -> Option<CheckedListener<SqlSettings<O>>> {
-    if !listener.places.has("rules") && !reader.added.only_observes {
+    if !listener.places.has("rules") && !reader.only_observes() {
         let message = format!(
             "{} has no rules; add one, or begin with mode: observe",
             listener.places.name()
         );
         reader.problem(listener.places.at, message);
     }
-    let (rules, fences) = build_rules(reader, listener, server.settle_after, read, SqlRuleKeys::build);
+    let drain = DrainDelays::without_stall(server.settle_after);
+    let (rules, fences) = build_rules(reader, listener, drain, read, SqlRuleKeys::build);
     let unmatched = [("sessions", session.unmatched.writes)];
     reader.warn_of_observing_rules(&listener.places, &rules, &unmatched, None);
-    let mut former = FormerRules::with_guards(reader.guards())
-        .observing(reader.added.only_observes)
-        .with_scopes(read.iter().map(|rule| rule.keys.scope));
-    former.harmless_statements = read
-        .iter()
-        .map(|rule| rule.keys.harmless_statements.clone().unwrap_or_default())
-        .collect();
     let rules = DatabaseRules {
         rules: rules.into(),
         unmatched: session.unmatched.writes,
-        former,
+        listener: reader.listener_terms(),
+        ..DatabaseRules::default()
     }
     .with_shortcuts();
     Some(CheckedListener {

@@ -221,12 +221,12 @@ impl TcpSessionContext<'_> {
     pub fn lose(&self, flight: Flight<'_>, reason: &'static str) {
         flight
             .settles_after(self.gate.settle_after())
-            .lose_known(&LostResponse {
+            .lose(&LostResponse {
                 reason,
                 listener: &self.gate.listener.name,
                 rule: Some(&self.gate.settings.rule.name),
                 resource: &|index| {
-                    let claim = self.scratch.claim(index)?;
+                    let claim = self.scratch.claims.get(index)?;
                     Some((claim.resource, claim.format))
                 },
             });
@@ -234,7 +234,7 @@ impl TcpSessionContext<'_> {
 
     /// Logs that the session broke. It is not counted, because it was counted when it was admitted.
     pub fn log_broken(&self, client: Option<NetStream>, why: &str, in_doubt: bool) {
-        let claim = self.scratch.claim(0);
+        let claim = self.scratch.claims.get(0);
         paced!(
             info,
             listener = &*self.gate.listener.name,

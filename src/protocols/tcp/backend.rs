@@ -9,15 +9,15 @@ use std::time::Duration;
 use super::destination::is_local;
 use crate::base::addresses::{AddressSet, HostSet};
 use crate::config::{
-    Choice, ConfigItem, ConfigReader, ConfigSection, Flag, KeyDefinition, KeyMap, KeyPlaces, List, Optional,
-    Positive, ScalarForm, TcpUrl, UpstreamKeys, UpstreamTarget, UpstreamUrl, ValueKind, ValueShape,
+    Choice, ConfigReader, Flag, KeyPlaces, List, Optional, Positive, ScalarForm, TcpUrl, UpstreamKeys,
+    UpstreamTarget, UpstreamUrl,
 };
 use crate::decide::rules::{MissingTokenPolicy, TcpResource, TcpRule};
 use crate::{scalars, section, words};
 
 section! {
     /// The store.
-    pub struct TcpBackendKeys = "an upstream" => TcpUpstreamKeys {
+    pub struct TcpUpstreamKeys = "an upstream" => TcpUpstream {
         /// The store's address: tcp://HOST:PORT or unix:/PATH. Required without destinations.
         url: Optional<TcpUrl> => "tcp://127.0.0.1:7000",
         /// In place of url: the nodes of a cluster, as HOST:PORT or CIDR:PORT. PORT may be a range, as
@@ -40,7 +40,7 @@ section! {
 
 /// The checked keys of the backend.
 #[derive(Clone, Debug)]
-pub struct TcpUpstreamKeys {
+pub struct TcpUpstream {
     /// Where the keys stand.
     pub places: KeyPlaces,
     /// The backend's address. With destinations, it names all of them, and nothing can connect to it.
@@ -97,13 +97,13 @@ fn nodes(text: &str) -> Result<AddressSet, String> {
     }
 }
 
-impl TcpBackendKeys {
-    fn check(self, reader: &mut ConfigReader) -> Option<TcpUpstreamKeys> {
+impl TcpUpstreamKeys {
+    fn check(self, reader: &mut ConfigReader) -> Option<TcpUpstream> {
         if self.store_may_close && self.after_close == AfterClose::InDoubt {
             let message = "can't be true together with after_close: in_doubt, which says that the store works on after it has closed; keep one of them";
             reader.problem_at_key(&self.places, "store_may_close", message);
         }
-        Some(TcpUpstreamKeys {
+        Some(TcpUpstream {
             url: self.url(reader)?,
             places: self.places,
             settle_after: self.settle_after,
@@ -142,32 +142,7 @@ impl TcpBackendKeys {
     }
 }
 
-// `ValueKind` and `ConfigSection` are part of the public API of this type. `TcpBackendKeys` reads the keys.
-impl ValueKind for TcpUpstreamKeys {
-    type Value = TcpUpstreamKeys;
-
-    fn shape() -> ValueShape {
-        TcpBackendKeys::shape()
-    }
-
-    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<TcpUpstreamKeys> {
-        TcpBackendKeys::read(reader, item)
-    }
-}
-
-impl ConfigSection for TcpUpstreamKeys {
-    const WHAT: &'static str = TcpBackendKeys::WHAT;
-
-    fn keys() -> Vec<KeyDefinition> {
-        TcpBackendKeys::keys()
-    }
-
-    fn read_keys(reader: &mut ConfigReader, map: &KeyMap<'_>) -> Option<TcpUpstreamKeys> {
-        TcpBackendKeys::read_keys(reader, map)?.check(reader)
-    }
-}
-
-impl TcpUpstreamKeys {
+impl TcpUpstream {
     /// Checks that under this rule, one higher token ends the older sessions to all nodes. `places` locate its keys.
     pub(super) fn check_rule(&self, reader: &mut ConfigReader, rule: &TcpRule, places: &KeyPlaces) {
         if self.destinations.is_empty() {

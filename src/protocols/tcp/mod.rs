@@ -66,6 +66,7 @@ impl Protocol for Tcp {
         settings: &TcpSettings,
         asked: &ExplainQuery,
     ) -> Result<String, String> {
+        asked.refuse_body()?;
         explain::explain(listener, settings, asked)
     }
 

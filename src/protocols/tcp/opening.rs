@@ -13,7 +13,7 @@ use crate::gate::{ClientOrigin, read_proxy_header};
 use crate::net::NetStream;
 use crate::observe::CutReason;
 use crate::wire::destination::PrefaceDestination;
-use crate::wire::preface::{self, PrefaceStatus};
+use crate::wire::preface::{self, Preface, PrefaceStatus};
 use crate::wire::proxy::{ProxyAddresses, ProxyHeader};
 
 /// A session that was opened, and that its rule has not judged yet.
@@ -112,20 +112,23 @@ impl OpenedConnection {
     pub fn judge<T>(&self, inspect: impl FnOnce(&rules::SessionOpening<'_>, TokenLabels) -> T) -> T {
         let header = ProxyHeader::parse(&self.header, self.max).ok().flatten();
         let tlvs: SmallVec<(u8, &[u8]), 8> = header.iter().flat_map(|(header, _)| header.tlvs()).collect();
-        let line = &self.inbox.filled()[..self.preface];
-        let (preface, labels) = match preface::parse_with_extras(line, self.max) {
-            Ok((PrefaceStatus::With(line, _), rest)) => (Some((line.resource, line.token)), rest.labels),
-            Ok((PrefaceStatus::Unclear | PrefaceStatus::Otherwise, _)) | Err(_) => {
-                (None, TokenLabels::default())
-            }
+        let (preface, labels) = match self.preface() {
+            Some(line) => (Some((line.resource, line.token)), line.labels),
+            None => (None, TokenLabels::default()),
         };
         inspect(&rules::SessionOpening { tlvs: &tlvs, preface }, labels)
     }
 
     /// The node that the preface asks for.
     pub(super) fn destination(&self) -> Option<PrefaceDestination> {
-        let line = &self.inbox.filled()[..self.preface];
-        preface::parse_with_extras(line, self.max).ok()?.1.destination
+        self.preface()?.destination
+    }
+
+    fn preface(&self) -> Option<Preface<'_>> {
+        match preface::parse(&self.inbox.filled()[..self.preface], self.max).ok()? {
+            PrefaceStatus::Whole(line, _) => Some(line),
+            PrefaceStatus::Incomplete | PrefaceStatus::Absent => None,
+        }
     }
 
     /// Returns the client's stream, the addresses of both ends, and the session's own bytes that have come so far.
@@ -153,13 +156,10 @@ async fn read_preface(
     inbox: &mut ByteBuf,
 ) -> Result<usize, Option<&'static str>> {
     loop {
-        match preface::parse_with_extras(inbox.filled(), max)
-            .map_err(|malformed| Some(malformed.0))?
-            .0
-        {
-            PrefaceStatus::With(_, len) => return Ok(len),
-            PrefaceStatus::Otherwise => return Ok(0),
-            PrefaceStatus::Unclear => {}
+        match preface::parse(inbox.filled(), max).map_err(|malformed| Some(malformed.0))? {
+            PrefaceStatus::Whole(_, len) => return Ok(len),
+            PrefaceStatus::Absent => return Ok(0),
+            PrefaceStatus::Incomplete => {}
         }
         match client.read(inbox).await {
             Ok(1..) => {}

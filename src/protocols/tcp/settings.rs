@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::backend::{ProxyProtocol, TcpUpstreamKeys};
 use crate::config::{
-    CheckedListener, CommonRuleKeys, ConfigReader, Count, Either, Flag, FormatKeys, HeadSize, KeyPlaces,
-    List, ListenerKeys, Optional, ParsedRule, PlacedValue, Positive, ScalarForm, Tlv, True, accept_proxy,
-    build_rules, fences_of,
+    CheckedListener, CommonRuleKeys, ConfigReader, Count, DrainDelays, Either, Flag, FormatKeys, HeadSize,
+    KeyPlaces, List, ListenerKeys, Optional, ParsedRule, PlacedValue, Positive, ScalarForm, Tlv, True,
+    accept_proxy, build_rules, fences_of,
 };
 use crate::decide::rules::{FormerRules, RuleAction, TcpFence, TcpResource, TcpRule, TcpToken};
 use crate::{scalars, section};
@@ -232,13 +232,15 @@ pub fn check(reader: &mut ConfigReader, keys: TcpKeys) -> Option<CheckedListener
     let listener =
         keys.listener
             .listener(reader, ALPN, &backend.shared, &backend.url, backend.settle_after)?;
-    let guards = reader.guards();
+    let listener_terms = reader.listener_terms();
     let build = |(): &(), fences, terms| TcpRule {
         terms,
         fences,
-        former: FormerRules::with_guards(Arc::clone(&guards)),
+        listener: listener_terms.clone(),
+        former: FormerRules::default(),
     };
-    let (rules, mut fences) = build_rules(reader, &keys.listener, backend.settle_after, &keys.rules, build);
+    let drain = DrainDelays::without_stall(backend.settle_after);
+    let (rules, mut fences) = build_rules(reader, &keys.listener, drain, &keys.rules, build);
     if let Some(second) = keys.rules.get(1) {
         // A raw TCP session has nothing, such as a path, by which the gate could choose among several rules.
         let places = &second.terms.places;

@@ -13,6 +13,8 @@ use crate::gate::GateConfig;
 pub struct EffectiveConfig {
     /// The whole configuration, with defaults and without secrets.
     pub json: Value,
+    /// The warnings that `fencegate check` gives for it.
+    pub warnings: Vec<String>,
     /// The kind of token (single number or pair) that the rules read for each resource.
     pub kinds: TokenKinds,
     /// The token format, if it is the same for all rules.
@@ -27,6 +29,7 @@ impl EffectiveConfig {
         let first = formats.next();
         EffectiveConfig {
             json: config.as_json(),
+            warnings: config.warnings.clone(),
             kinds: TokenKinds::of(config.fences()),
             format: first.filter(|first| formats.all(|other| other == *first)),
         }

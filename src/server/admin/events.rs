@@ -31,7 +31,6 @@ use crate::base::time::rfc3339;
 use crate::observe::events::{
     EventGap, EventPosition, EventSubscriber, FOLLOWERS_MAX, GateEventKind, RaiseSource, SubscriberMessage,
 };
-use crate::observe::statement::EventRemarks;
 
 const TICK: Duration = Duration::from_secs(1);
 /// After so many ticks without an event, the stream sends a comment as a keep-alive.
@@ -105,14 +104,9 @@ impl Stream for EventStream {
             stream.quiet_ticks += 1;
         }
         while stream.chunk.len() < CHUNK_BYTES
-            && let Poll::Ready((message, remarks)) = stream.subscriber.poll_with_remarks(cx)
+            && let Poll::Ready(message) = stream.subscriber.poll_next(cx)
         {
-            write(
-                &mut stream.chunk,
-                &message,
-                &remarks,
-                stream.subscriber.position(),
-            );
+            write(&mut stream.chunk, &message, stream.subscriber.position());
         }
         // The stream ends only after all events up to the stop are written.
         if stream.chunk.is_empty() && stream.closed.as_mut().poll(cx).is_ready() {
@@ -133,7 +127,7 @@ impl Stream for EventStream {
 type JsonFields = Vec<(&'static str, Value)>;
 
 /// Appends one event. Its `id` is `position`, from which a client that reconnects continues.
-fn write(out: &mut String, message: &SubscriberMessage, remarks: &EventRemarks, position: EventPosition) {
+fn write(out: &mut String, message: &SubscriberMessage, position: EventPosition) {
     let (at_ms, (kind, mut fields)) = match message {
         SubscriberMessage::Event(event) => (event.at_ms, event_fields(&event.what)),
         SubscriberMessage::Ownership {
@@ -144,7 +138,9 @@ fn write(out: &mut String, message: &SubscriberMessage, remarks: &EventRemarks, 
         SubscriberMessage::Missed(EventGap::Unknown) => (wall_ms(), missed(None, "not-kept")),
         SubscriberMessage::Missed(EventGap::TooSlow(n)) => (wall_ms(), missed(Some(*n), "slow-reader")),
     };
-    fields.extend(remark_fields(remarks, kind == "refusal"));
+    if let SubscriberMessage::Event(event) = message {
+        fields.extend(remark_fields(&event.remarks, kind == "refusal"));
+    }
     let sequence = position.sequence;
     let at = rfc3339(at_ms);
     let mut json = format!("{{\"type\":\"{kind}\",\"sequence\":{sequence},\"at\":\"{at}\"");
@@ -251,7 +247,7 @@ fn missed(count: Option<u64>, reason: &str) -> (&'static str, JsonFields) {
 
 #[cfg(test)]
 mod tests {
-    use super::{EventRemarks, write};
+    use super::write;
     use crate::observe::events::{
         BoundedText, EventGap, EventPosition, GateEventKind, InstanceRole, SubscriberMessage,
     };
@@ -274,7 +270,6 @@ mod tests {
                 at_ms: 0,
                 what: event_kind,
             },
-            &EventRemarks::default(),
             PLACE,
         );
         let (_, data) = out.trim_end().split_once("data: ").unwrap();
@@ -289,12 +284,7 @@ mod tests {
     #[test]
     fn a_gap_of_unknown_size_says_so() {
         let mut out = String::new();
-        write(
-            &mut out,
-            &SubscriberMessage::Missed(EventGap::Unknown),
-            &EventRemarks::default(),
-            PLACE,
-        );
+        write(&mut out, &SubscriberMessage::Missed(EventGap::Unknown), PLACE);
         let (head, data) = out.split_once("data: ").unwrap();
         assert_eq!(head, "id: ff-7\nevent: missed\n");
         let data: serde_json::Value = serde_json::from_str(data).unwrap();

@@ -35,7 +35,7 @@ fn counters(gates: &ListenerGates) -> Json<Value> {
                 .counts()
                 .map(|(name, count)| (name.to_owned(), count.into()))
                 .collect();
-            let of_listener = listener.added.only_observes.then_some(listener.mode());
+            let of_listener = listener.only_observes().then_some(listener.mode);
             rules.push(json!({
                 "listener": &*listener.name,
                 "name": rule.map(|rule| &*rule.name),
@@ -47,16 +47,6 @@ fn counters(gates: &ListenerGates) -> Json<Value> {
         }
     }
     Json(json!({ "rules": rules }))
-}
-
-/// The field `config_warnings` of the status: the warnings that `fencegate check` gives for this configuration.
-pub(super) fn config_warnings(gates: &ListenerGates) -> Value {
-    let all = gates
-        .first()
-        .and_then(|(listener, _)| listener.all_warnings.get());
-    all.iter()
-        .flat_map(|all| all.iter().map(String::as_str))
-        .collect()
 }
 
 /// The field `warnings` of the status: warnings about requests that have passed.
@@ -119,13 +109,12 @@ pub(super) async fn explain(
         fields: body.headers,
         resource: body.resource,
         token: body.token,
+        body: body.body.map(String::into_bytes),
         from: body.from.unwrap_or(Ipv4Addr::LOCALHOST.into()),
     };
-    let explain = move || match body.body {
-        Some(body) => gate.explain_with_body(&query, body.as_bytes()),
-        None => gate.explain(&query),
-    };
-    let text = blocking(explain).await?.map_err(AdminProblem::bad_request)?;
+    let text = blocking(move || gate.explain(&query))
+        .await?
+        .map_err(AdminProblem::bad_request)?;
     let findings = text.lines().filter_map(|line| line.split_once(' '));
     let findings: Vec<Value> = findings
         .map(|(label, text)| json!({ "label": label, "text": text.trim_start() }))

@@ -119,7 +119,7 @@ pub(super) async fn reset(
             by: peer.to_string(),
         };
         resets.push(async move {
-            let outcome = timeout(wait_max, keeper.compare_and_reset(order, Some(*from))).await;
+            let outcome = timeout(wait_max, keeper.reset(order, Some(*from))).await;
             let outcome = outcome.map_err(|_late| timeout_problem(admin, resource))?;
             let outcome = outcome.map_err(|error| refusal_problem(&error, resource, format, false))?;
             *to = to.filter(|_| outcome != ResetOutcome::MarkChanged);

@@ -75,6 +75,8 @@ pub struct AdminState {
     pub tls: Option<Arc<ServerTls>>,
     /// The admin token that clients must present, if one is configured.
     pub token: Option<Secret>,
+    /// Whether only changes need that token.
+    pub has_open_reads: bool,
     /// The configuration in use.
     pub effective: Arc<ArcSwap<EffectiveConfig>>,
     /// The listeners in use.
@@ -90,11 +92,9 @@ impl AdminState {
 }
 
 fn router(admin: AdminState) -> Router {
-    let gates = admin.gates.load_full();
-    let has_open_reads = gates.iter().any(|(listener, _)| listener.added.has_open_reads);
     let guard = AccessPolicy {
         token: admin.token.clone(),
-        has_open_reads,
+        has_open_reads: admin.has_open_reads,
         has_tls: admin.tls.is_some(),
     };
     page::routes()
@@ -208,7 +208,7 @@ async fn status(State(admin): State<AdminState>) -> Json<Value> {
     body["last_reload_successful"] = json!(metrics.last_reload_successful());
     body["log_lines_dropped"] = json!(admin.log.dropped());
     body["listeners"] = upstreams::listeners_json(&admin);
-    body["config_warnings"] = listeners::config_warnings(&admin.gates.load());
+    body["config_warnings"] = admin.effective.load().warnings.clone().into();
     body["warnings"] = listeners::warnings(&admin.gates.load());
     body["marks_warning"] = json!(warning_of_empty_start(metrics));
     body["store_warning"] = json!(
@@ -321,8 +321,7 @@ fn accepted_format(headers: &HeaderMap) -> MetricsFormat {
 
 async fn config(State(admin): State<AdminState>) -> Result<Response, AdminProblem> {
     let effective = admin.effective.load_full();
-    blocking(move || Json(&effective.json).into_response())
-    .await
+    blocking(move || Json(&effective.json).into_response()).await
 }
 
 /// Runs slow work on a blocking thread, because the current thread also accepts the clients' connections.

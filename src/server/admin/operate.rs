@@ -90,7 +90,7 @@ pub(super) async fn reset(
         reason,
         by: peer.to_string(),
     };
-    match tokio::time::timeout(wait_max, keeper.compare_and_reset(reset, None)).await {
+    match tokio::time::timeout(wait_max, keeper.reset(reset, None)).await {
         Ok(Ok(ResetOutcome::MarkChanged)) => {
             Err(AdminProblem::new(StatusCode::CONFLICT, "mark-changed", MARK_CHANGED).about(&resource))
         }

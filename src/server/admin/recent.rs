@@ -17,8 +17,8 @@ use super::problem::AdminProblem;
 use super::remarks::remark_fields;
 use super::{AdminState, blocking};
 use crate::base::time::rfc3339;
-use crate::observe::recent::{HandOver, HandOverCause, RepeatedRefusal, TimelineWithRaisers};
-use crate::observe::statement::{EventRemarks, RaiserInfo};
+use crate::observe::recent::{HandOver, HandOverCause, MarkTimeline, RepeatedRefusal};
+use crate::observe::statement::EventRemarks;
 
 /// If not all refusals fit into a response, it has at most this many with the same client, listener and reason.
 const SIMILAR_MAX: usize = 5;
@@ -45,9 +45,9 @@ pub(super) async fn refusals(
     let query = parse_query(query)?;
     let limit = limit(query.limit)?;
     blocking(move || {
-        let mut found = admin.metrics.recent.refusals_with_remarks();
-        found.retain(|(one, remarks)| query.selects(one, remarks));
-        found.sort_by_key(|(one, _)| (Reverse(one.last_ms), one.id));
+        let mut found = admin.metrics.recent.refusals();
+        found.retain(|one| query.selects(one));
+        found.sort_by_key(|one| (Reverse(one.last_ms), one.id));
         let total = found.len();
         if total > limit && query.client.is_none() {
             drop_excess_similar(&mut found);
@@ -59,7 +59,7 @@ pub(super) async fn refusals(
 }
 
 impl RefusalsQuery {
-    fn selects(&self, one: &RepeatedRefusal, remarks: &EventRemarks) -> bool {
+    fn selects(&self, one: &RepeatedRefusal) -> bool {
         let refused = &one.example.refused;
         let is = |wanted: &Option<String>, text: Option<&str>| {
             wanted
@@ -74,12 +74,12 @@ impl RefusalsQuery {
             && self
                 .search
                 .as_deref()
-                .is_none_or(|words| contains_all_words(one, remarks, words))
+                .is_none_or(|words| contains_all_words(one, words))
     }
 }
 
 /// Whether each of the words occurs in some field of the refusal, ignoring case.
-fn contains_all_words(one: &RepeatedRefusal, remarks: &EventRemarks, words: &str) -> bool {
+fn contains_all_words(one: &RepeatedRefusal, words: &str) -> bool {
     let refused = &one.example.refused;
     let mut text = format!(
         "{} {} {}",
@@ -97,9 +97,9 @@ fn contains_all_words(one: &RepeatedRefusal, remarks: &EventRemarks, words: &str
     ];
     text.extend(others.into_iter().flatten().flat_map(|other| [" ", &**other]));
     let said = [
-        remarks.client_login(),
-        remarks.client_says(),
-        remarks.client_says_lock(),
+        one.remarks.client_login(),
+        one.remarks.client_says(),
+        one.remarks.client_says_lock(),
     ];
     text.extend(said.into_iter().flatten().flat_map(|said| [" ", said]));
     text.extend(refused.status.map(|status| format!(" {status}")));
@@ -110,9 +110,9 @@ fn contains_all_words(one: &RepeatedRefusal, remarks: &EventRemarks, words: &str
 }
 
 /// Drops similar refusals beyond [`SIMILAR_MAX`], so that a flood from one client doesn't hide the other clients.
-fn drop_excess_similar(found: &mut Vec<(RepeatedRefusal, EventRemarks)>) {
+fn drop_excess_similar(found: &mut Vec<RepeatedRefusal>) {
     let mut counts = HashMap::new();
-    found.retain(|(one, _)| {
+    found.retain(|one| {
         let refused = &one.example.refused;
         let count = counts
             .entry((refused.client, refused.listener.to_string(), refused.reason))
@@ -122,7 +122,7 @@ fn drop_excess_similar(found: &mut Vec<(RepeatedRefusal, EventRemarks)>) {
     });
 }
 
-fn show_refusal((one, remarks): &(RepeatedRefusal, EventRemarks)) -> Value {
+fn show_refusal(one: &RepeatedRefusal) -> Value {
     let refused = &one.example.refused;
     let mut shown = json!({
         "id": format!("{:x}", one.id),
@@ -145,7 +145,7 @@ fn show_refusal((one, remarks): &(RepeatedRefusal, EventRemarks)) -> Value {
         "raised_by": refused.last_raise.map(|last| last.by.to_string()),
         "raised_at": refused.last_raise.map(|last| rfc3339(last.at_ms)),
     });
-    remark_fields(remarks, true).for_each(|(name, value)| shown[name] = value);
+    remark_fields(&one.remarks, true).for_each(|(name, value)| shown[name] = value);
     shown
 }
 
@@ -168,38 +168,41 @@ pub(super) async fn timelines(
     blocking(move || {
         let recent = &admin.metrics.recent;
         let mut found = match &query.resource {
-            Some(resource) => Vec::from_iter(recent.timeline_with_raisers(resource)),
-            None => recent.timelines_with_raisers(),
+            Some(resource) => Vec::from_iter(recent.timeline(resource)),
+            None => recent.timelines(),
         };
         found.retain(|one| {
             query
                 .in_turns
-                .is_none_or(|wanted| wanted == one.timeline.in_turns().is_some())
+                .is_none_or(|wanted| wanted == one.in_turns().is_some())
         });
-        found.sort_by_key(|one| Reverse(one.timeline.hand_overs.last().map(|last| last.at_ms)));
-        let shown: Vec<Value> = found.iter().take(limit).map(show_timeline).collect();
+        found.sort_by_key(|one| Reverse(one.hand_overs.last().map(|last| last.at_ms)));
+        let shown: Vec<Value> = found.iter().take(limit).map(|one| show_timeline(one)).collect();
         Json(json!({ "timelines": shown, "total": found.len() }))
     })
     .await
 }
 
-fn show_timeline(TimelineWithRaisers { timeline, raisers }: &TimelineWithRaisers) -> Value {
-    let hand_overs = timeline.hand_overs.iter().zip(raisers.iter());
-    let hand_overs: Vec<Value> = hand_overs.rev().map(show_hand_over).collect();
+fn show_timeline(timeline: &MarkTimeline) -> Value {
+    let hand_overs: Vec<Value> = timeline.hand_overs.iter().rev().map(show_hand_over).collect();
     json!({ "resource": timeline.resource, "in_turns": timeline.in_turns(), "hand_overs": hand_overs })
 }
 
-fn show_hand_over((one, raiser): (&HandOver, &RaiserInfo)) -> Value {
-    let mut shown = match &one.cause {
-        HandOverCause::Raise { by, drained } => {
+fn show_hand_over(one: &HandOver) -> Value {
+    let (mut shown, remarks) = match &one.cause {
+        HandOverCause::Raise { by, drained, raiser } => {
             let drained_ms = u64::try_from(drained.as_millis()).unwrap_or(u64::MAX);
-            json!({ "type": "raise", "by": by.to_string(), "drained_ms": drained_ms })
+            let shown = json!({ "type": "raise", "by": by.to_string(), "drained_ms": drained_ms });
+            (shown, EventRemarks::of(raiser))
         }
-        HandOverCause::Reset { by, reason } => json!({ "type": "reset", "by": by, "reason": reason }),
+        HandOverCause::Reset { by, reason } => (
+            json!({ "type": "reset", "by": by, "reason": reason }),
+            EventRemarks::default(),
+        ),
     };
     shown["at"] = json!(rfc3339(one.at_ms));
     shown["token"] = json!(one.token);
     shown["before"] = json!(one.before);
-    remark_fields(&EventRemarks::of(raiser), false).for_each(|(name, value)| shown[name] = value);
+    remark_fields(&remarks, false).for_each(|(name, value)| shown[name] = value);
     shown
 }

@@ -22,7 +22,7 @@ pub(super) async fn show(State(admin): State<AdminState>) -> Result<Json<Traffic
                 rfc3339(admin.metrics.recent.since_ms)
             )]
             .into(),
-            listeners: gates.iter().filter_map(|(_, gate)| gate.traffic()).collect(),
+            listeners: gates.iter().map(|(_, gate)| gate.traffic()).collect(),
         }))
     })
     .await

@@ -22,7 +22,7 @@ fn statuses(admin: &AdminState) -> Vec<(String, UpstreamStatus)> {
     let gates = admin.gates.load();
     let found = gates
         .iter()
-        .filter_map(|(listener, gate)| Some((listener.name.to_string(), gate.finding()?)));
+        .filter_map(|(listener, gate)| Some((listener.name.to_string(), gate.upstream_status()?)));
     found.collect()
 }
 
@@ -73,7 +73,7 @@ pub(super) fn set_gauges(admin: &AdminState) {
     let gates = admin.gates.load();
     let levels = gates
         .iter()
-        .filter_map(|(listener, gate)| Some((&*listener.name, gate.upstream_levels()?)));
+        .map(|(listener, gate)| (&*listener.name, gate.upstream_levels()));
     admin.metrics.set_upstream_levels(levels);
 }
 

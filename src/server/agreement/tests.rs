@@ -328,7 +328,7 @@ listeners:
                 rules(&again, &again.states[0][0].rules),
                 rules(&declaration, &listener.rules)
             );
-            assert!(one.settings.reader()(&text).is_some());
+            assert!(one.settings.parser()(&text).is_some());
         }
     }
 }

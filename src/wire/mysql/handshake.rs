@@ -251,12 +251,6 @@ impl LoginPacket {
         self.terms.has_eof_packets()
     }
 
-    /// The payload of a query in this session.
-    #[must_use]
-    pub fn query(&self, sql: &str) -> Vec<u8> {
-        self.terms.query(sql)
-    }
-
     /// The payload that asks the server for TLS before this login.
     #[must_use]
     pub fn tls_request(&self) -> Vec<u8> {

@@ -3,8 +3,8 @@
 //!
 //! Such a connection must not reach the server, which would count it as a failed login or as an error of the host.
 //! But in MySQL the server speaks first, so the gate normally connects to it before the client says anything. A
-//! report query therefore sends its first byte at once, and the gate then sends a greeting of its own. Servers and
-//! older gates read that byte later, as the start of the first packet.
+//! report query therefore sends its first byte at once, and the gate then sends a greeting of its own. A server
+//! reads that byte later, as the start of the first packet.
 
 use super::handshake::{
     ATTRIBUTES, LONG_AUTH_RESPONSE, NONCE_LEN, PLUGIN, PROTOCOL_41, SECURE_CONNECTION, TLS_REQUEST_LEN,

@@ -356,20 +356,6 @@ impl SqlConversation for PostgresConversation {
     }
 }
 
-/// The token in a whole Query that is exactly `SET fencegate.token = '…'`. Letter case, white space around the
-/// statement and a semicolon after it don't matter. [`super::PostgresStatements`] finds the other ways to write it.
-#[must_use]
-pub fn token_in_query(query: &[u8]) -> Option<&[u8]> {
-    const START: &[u8] = b"SET fencegate.token = '";
-    let text = query.get(HEADER..)?.strip_suffix(b"\0")?.trim_ascii();
-    let (start, rest) = text
-        .strip_suffix(b";")
-        .unwrap_or(text)
-        .split_at_checked(START.len())?;
-    let token = rest.strip_suffix(b"'")?;
-    (start.eq_ignore_ascii_case(START) && !token.contains(&b'\'')).then_some(token)
-}
-
 /// Whether an error says that the server's process ends: by an administrator's order, or after a timeout.
 fn ends_session(error: &[u8]) -> bool {
     let has = |field: &[u8]| memmem::find(error, field).is_some();

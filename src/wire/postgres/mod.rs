@@ -12,7 +12,7 @@ mod statements;
 mod steps;
 
 pub(crate) use self::command::{BoundValues, FrontendMessage};
-pub use self::conversation::{PostgresConversation, token_in_query};
+pub use self::conversation::PostgresConversation;
 pub(crate) use self::messages::PostgresMessages;
 pub(crate) use self::pipeline::PostgresPipeline;
 pub use self::scanner::{AssignedValue, AssignmentKind, SettingAssignment};

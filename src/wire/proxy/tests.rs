@@ -33,6 +33,11 @@ fn refused(bytes: &[u8]) -> MalformedError {
     ProxyHeader::parse(bytes, MAX).unwrap_err()
 }
 
+fn values_of<'a>(header: &ProxyHeader<'a>, kind: u8) -> Vec<&'a [u8]> {
+    let of_kind = header.tlvs().filter(|(other, _)| *other == kind);
+    of_kind.map(|(_, value)| value).collect()
+}
+
 #[test]
 fn what_another_implementation_writes_is_read_whole_at_every_split() {
     let v4 = addresses("10.1.2.3:4", "192.0.2.1:65535");
@@ -46,9 +51,9 @@ fn what_another_implementation_writes_is_read_whole_at_every_split() {
         for cut in bytes.len()..=long.len() {
             let (header, len) = ProxyHeader::parse(&long[..cut], MAX).unwrap().unwrap();
             assert_eq!((header.addresses, len), (from, bytes.len()));
-            assert_eq!(header.tlv(0xe0), Ok(Some(&b"r/1"[..])));
-            assert_eq!(header.tlv(0xe1), Ok(Some(&b"34"[..])));
-            assert_eq!(header.tlv(0xe2), Ok(None));
+            assert_eq!(values_of(&header, 0xe0), [&b"r/1"[..]]);
+            assert_eq!(values_of(&header, 0xe1), [&b"34"[..]]);
+            assert!(values_of(&header, 0xe2).is_empty());
         }
     }
 }
@@ -201,7 +206,7 @@ fn datagrams_and_unix_sockets_have_no_addresses_here() {
     unix.extend_from_slice(b"\xe1\x00\x0234");
     let (header, len) = ProxyHeader::parse(&unix, MAX).unwrap().unwrap();
     assert_eq!((header.addresses, len), (None, unix.len()));
-    assert_eq!(header.tlv(0xe1), Ok(Some(&b"34"[..])));
+    assert_eq!(values_of(&header, 0xe1), [&b"34"[..]]);
     let mut datagram = other(Some(addresses("10.1.2.3:4", "192.0.2.1:5")), &[]);
     datagram[13] = 0x12;
     assert_eq!(
@@ -214,8 +219,8 @@ fn datagrams_and_unix_sockets_have_no_addresses_here() {
 fn a_tlv_that_is_there_twice_is_malformed_for_whoever_reads_it() {
     let bytes = other(None, &[(0xe0, b"a"), (0xe1, b"1"), (0xe1, b"1")]);
     let (header, _) = ProxyHeader::parse(&bytes, MAX).unwrap().unwrap();
-    assert_eq!(header.tlv(0xe0), Ok(Some(&b"a"[..])));
-    header.tlv(0xe1).unwrap_err();
+    assert_eq!(values_of(&header, 0xe0), [&b"a"[..]]);
+    assert_eq!(values_of(&header, 0xe1).len(), 2);
 }
 
 #[test]

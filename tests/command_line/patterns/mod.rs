@@ -10,7 +10,8 @@ use std::net::Ipv4Addr;
 use fencegate::decide::rules::redis::{
     CommandKey, ConnectionTokens, RedisRuleInput, RedisRules, RedisScratch,
 };
-use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, HttpRules, HttpVerdict, RuleScratch};
+use fencegate::decide::rules::verdict::Verdict;
+use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, HttpRules, RequestContent, RuleScratch};
 use fencegate::gate::GateConfig;
 use fencegate::protocols::{self, http, redis};
 use fencegate::wire::http1::Header;
@@ -76,10 +77,11 @@ fn judge(rules: &HttpRules, method: &str, target: &str, destination: Option<&str
         from: ClientIdentity::at(Ipv4Addr::LOCALHOST.into()),
     };
     let mut scratch = RuleScratch::default();
-    match rules.judge(&request, &mut scratch) {
-        HttpVerdict::Pass { .. } => "pass".into(),
-        HttpVerdict::Refused(denial) => denial.reason.as_str().into(),
-        HttpVerdict::Fenced { .. } => scratch.claims().map(|claim| claim.resource).collect(),
+    rules.extract(&request, RequestContent::Unread, &mut scratch);
+    match (scratch.claims.objection(), scratch.claims.verdict()) {
+        (Some(objection), _) => objection.reason().as_str().into(),
+        (None, Verdict::Pass) => "pass".into(),
+        (None, _) => scratch.claims.all().map(|claim| claim.resource).collect(),
     }
 }
 
@@ -93,6 +95,6 @@ fn resource_of_key(rules: &RedisRules, key: &str) -> Option<String> {
         from: ClientIdentity::at(Ipv4Addr::LOCALHOST.into()),
     };
     let (name, mut notes) = (key.as_bytes(), RedisScratch::default());
-    rules.judge(&act, [CommandKey { name, write: true }].into_iter(), &mut notes);
-    notes.claims().next().map(|claim| claim.resource.to_owned())
+    rules.extract(&act, [CommandKey { name, write: true }].into_iter(), &mut notes);
+    notes.claims.get(0).map(|claim| claim.resource.to_owned())
 }

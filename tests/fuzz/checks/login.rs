@@ -1,15 +1,11 @@
 //! The input is the head of a request. Nobody but AWS has signed with the key of its test vectors. So if the gate takes a
 //! signature, the request must mean the same as one of those.
 
-#[allow(dead_code, unused_imports, reason = "the gate uses more of it")]
-#[path = "../../../src/wire/login/mod.rs"]
-mod parser;
-
 use std::sync::LazyLock;
 
 use percent_encoding::percent_decode_str;
 
-use self::parser::{HttpLogin, LoginRequestHead};
+use fencegate::wire::login::{HttpLogin, LoginRequestHead};
 
 pub fn check(data: &[u8]) {
     static SIGNED: LazyLock<Vec<Meaning>> = LazyLock::new(|| {

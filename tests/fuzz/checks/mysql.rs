@@ -39,7 +39,7 @@ pub fn check(data: &[u8]) {
     greeting[version_end + 20] |= 8;
     login[3] |= 8;
     let login = LoginPacket::parse(&login, &MysqlGreeting::parse(&greeting).unwrap()).unwrap();
-    assert_eq!(login.query(""), [3, 0, 1]);
+    assert_eq!(login.terms().query(""), [3, 0, 1]);
     for statements in [plain, MysqlStatements::new(&login)] {
         let piece_max = 1 + draw.below(30);
         assert_eq!(

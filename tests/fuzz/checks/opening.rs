@@ -77,10 +77,6 @@ fn check_tlvs(data: &[u8], header: &ProxyHeader<'_>, len: usize) {
         at += 3 + value.len();
     }
     assert_eq!(at, len, "{}", shown(data));
-    for kind in [0xe0, 0xe1] {
-        let count = header.tlvs().filter(|(other, _)| *other == kind).count();
-        assert_eq!(header.tlv(kind).is_err(), count > 1);
-    }
 }
 
 fn check_preface(data: &[u8]) {
@@ -88,12 +84,12 @@ fn check_preface(data: &[u8]) {
     let mut draw = Draw::of(data);
     for _ in 0..4 {
         let part = &data[..draw.below(data.len() + 1)];
-        match (preface::parse(part, MAX), complete) {
-            (Ok(PrefaceStatus::Unclear), _) => {}
+        match (&preface::parse(part, MAX), &complete) {
+            (Ok(PrefaceStatus::Incomplete), _) => {}
             (early, late) => assert_eq!(early, late, "{}", shown(data)),
         }
     }
-    let Ok(PrefaceStatus::With(line, len)) = complete else {
+    let Ok(PrefaceStatus::Whole(line, len)) = complete else {
         return;
     };
     let end = if data[..len].ends_with(b"\r\n") {

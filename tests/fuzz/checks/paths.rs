@@ -7,10 +7,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
 use fencegate::base::TokenFormat;
+use fencegate::decide::rules::verdict;
 use fencegate::decide::rules::{
-    ClientIdentity, FormerRules, HeadMatch, HttpFence, HttpRule, HttpRuleInput, HttpRules, HttpVerdict,
-    PathPattern, PathStrictness, RequestConditions, ResourceTemplate, RuleScratch, RuleTerms, SAFE_METHODS,
-    TokenSource, UnmatchedPolicies, UnmatchedPolicy,
+    BodyTerms, ClientIdentity, HttpFence, HttpRule, HttpRuleInput, HttpRules, HttpTokenCarrier, PathFrom,
+    PathPattern, PathStrictness, RequestConditions, RequestContent, ResourceTemplate, RuleScratch, RuleTerms,
+    SAFE_METHODS, TokenSource, UnmatchedPolicies, UnmatchedPolicy,
 };
 use fencegate::wire::http1::Header;
 
@@ -76,7 +77,6 @@ fn rule_set(paths: PathStrictness, fold_case: bool) -> HttpRules {
         rule.terms.index = index;
     }
     HttpRules {
-        former: FormerRules::default(),
         rules: rules.into(),
         safe_methods: SAFE_METHODS.map(Box::from).into(),
         paths,
@@ -84,6 +84,7 @@ fn rule_set(paths: PathStrictness, fold_case: bool) -> HttpRules {
             reads: UnmatchedPolicy::Pass,
             writes: UnmatchedPolicy::Pass,
         },
+        ..HttpRules::default()
     }
 }
 
@@ -91,9 +92,12 @@ fn rule_set(paths: PathStrictness, fold_case: bool) -> HttpRules {
 fn rule(path: &str, resource: &str, with_destination: bool, fold_case: bool) -> HttpRule {
     let path = PathPattern::parse(path).unwrap();
     let fence = |from: Option<&str>| HttpFence {
-        resource: ResourceTemplate::parse(resource, &path).unwrap(),
-        path_from: from.map(Box::from),
-        token: TokenSource::header("Fencing-Token"),
+        resource: ResourceTemplate::parse(resource, &path, &[]).unwrap(),
+        path_from: from.map(|name| PathFrom::Header(name.into())),
+        token: TokenSource {
+            carrier: HttpTokenCarrier::Header(["Fencing-Token".into()].into()),
+            pattern: None,
+        },
         format: TokenFormat::Integer,
         max_step: None,
     };
@@ -108,7 +112,9 @@ fn rule(path: &str, resource: &str, with_destination: bool, fold_case: bool) -> 
         },
         path,
         methods: with_destination.then(|| [Box::from("MOVE")].into()),
+        safe_methods: None,
         conditions: RequestConditions::default(),
+        body: BodyTerms::default(),
         fences,
     }
 }
@@ -145,28 +151,29 @@ fn ask(case: &Case, method: &str, target: &str, destination: Option<&str>) -> Ve
         },
     };
     let mut scratch = RuleScratch::default();
-    let verdict = match case.rules.judge(&request, &mut scratch) {
-        HttpVerdict::Refused(refusal) => {
-            assert!(!refusal.detail.is_empty());
+    let matched = case.rules.extract(&request, RequestContent::Unread, &mut scratch);
+    match (scratch.claims.verdict(), matched.rule) {
+        (verdict::Verdict::Refuse(objection), _) => {
+            assert!(!objection.detail().is_empty());
             Verdict::Refused
         }
-        HttpVerdict::Pass { rule: None, .. } => Verdict::Unfenced,
-        HttpVerdict::Pass { rule: Some(rule), .. } => {
-            panic!("rule {} compares nothing: {target:?}", rule.index)
-        }
-        HttpVerdict::Fenced { rule, write } => {
-            assert_eq!(write, !matches!(method, "GET"));
-            let names = scratch.claims().map(|claim| claim.resource.to_owned()).collect();
+        (_, None) => Verdict::Unfenced,
+        (found, Some(rule)) => {
+            assert_eq!(
+                found,
+                verdict::Verdict::Compare,
+                "rule {}: {target:?}",
+                rule.index
+            );
+            assert_eq!(matched.write, !matches!(method, "GET"));
+            let names = scratch
+                .claims
+                .all()
+                .map(|claim| claim.resource.to_owned())
+                .collect();
             Verdict::Fenced(rule.index % RULES.len(), names)
         }
-    };
-    let trace = case.rules.trace(&request, &mut scratch);
-    let first = trace.iter().find(|(_, tried)| *tried == HeadMatch::Matches);
-    if let Verdict::Fenced(place, _) = verdict {
-        let found = first.expect("the rule that matches is in the trace").0.index;
-        assert_eq!(found % RULES.len(), place);
     }
-    verdict
 }
 
 fn check_target(case: &Case, target: &str, draw: &mut Draw) {

@@ -75,6 +75,7 @@ fn check_request(text: &str) -> Option<()> {
         resource: None,
         token: None,
         fields,
+        body: None,
         from: [127, 0, 0, 1].into(),
     };
     let one = &GATE.listeners[0];

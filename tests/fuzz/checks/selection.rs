@@ -1,19 +1,15 @@
 //! What the checks of JSON, XML and forms share: the readers of bodies, and what must hold for each of them.
 
-#[allow(dead_code, unused_imports, reason = "the gate uses more of it")]
-#[path = "../../../src/wire/body/mod.rs"]
-mod readers;
-
 use std::io::Write;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use httparse::Header;
 
-pub(super) use self::readers::{
+use super::Draw;
+pub(super) use fencegate::wire::body::{
     BodyFormat, BodySelector, BodyValue, DEPTH_MAX, LazyBody, UnreadableBodyError,
 };
-use super::Draw;
 
 pub(super) fn body<'a>(bytes: &'a [u8], fields: &'a [Header<'a>]) -> LazyBody<'a> {
     LazyBody::new(bytes, fields, 1 << 20)

@@ -178,7 +178,7 @@ fn check_cookies(first: &[u8], second: &[u8]) {
 fn header(name: &str, pattern: Option<TokenPattern>) -> TokenSource {
     TokenSource {
         pattern,
-        ..TokenSource::header(name)
+        carrier: HttpTokenCarrier::Header([name.into()].into()),
     }
 }
 

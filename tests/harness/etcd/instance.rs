@@ -21,6 +21,8 @@ pub const SETTLE: Duration = Duration::from_secs(7);
 /// Settings with a lease that is longer than any test: the instance never loses it by mistake.
 pub fn settings(endpoints: Vec<String>) -> EtcdLedgerSettings {
     EtcdLedgerSettings {
+        active: fencegate::config::ActiveMode::One,
+        marks_id: None,
         endpoints,
         prefix: PREFIX.to_owned(),
         owner_ttl: Duration::from_secs(30),

@@ -124,10 +124,9 @@ fn older_have_settled(state: &State) -> bool {
 fn fast_path_matches_core(fence: &Fence) -> bool {
     let tokens = (0..5).map(|t| Claim::Token(Token(t)));
     let without = [true, false].map(|until_fenced| Claim::Without { until_fenced });
-    tokens
-        .chain(without)
-        .all(|claim| fence.fast_path.admits(claim) == (fence.core.compare(claim) == ClaimComparison::Equal))
-        && (!fence.core.is_at_rest() || fence.core == FenceCore::at_rest(&fence.fast_path))
+    tokens.chain(without).all(|claim| {
+        fence.fast_path.admits(claim, None) == (fence.core.compare(claim) == ClaimComparison::Equal)
+    }) && (!fence.core.is_at_rest() || fence.core == FenceCore::at_rest(&fence.fast_path))
 }
 
 fn raise_will_continue(state: &State, at: usize) -> bool {

@@ -72,10 +72,10 @@ impl World {
                 });
             }
         }
-        if parties.iter().all(|party| party.door.admits(party.claim)) {
+        if parties.iter().all(|party| party.door.admits(party.claim, None)) {
             return ArrivalDecision::Admitted; // the gate's fast path
         }
-        let arrival = arrive(&mut parties, may_wait, now, hold);
+        let arrival = arrive(&mut parties, may_wait, now, |_| hold);
         let effects: SmallVec<FenceEffects, 2> = parties.into_iter().map(|party| party.effects).collect();
         for (place, effects) in places.into_iter().zip(effects) {
             self.perform(state, place, effects);
@@ -140,7 +140,7 @@ impl World {
             if counted != 0 && self.breaks(Mutant::CommitsFirstFenceOnly) {
                 continue;
             }
-            if !fence.fast_path.commit(claim) {
+            if !fence.fast_path.commit(claim, None) {
                 fits = false;
                 break;
             }

@@ -121,7 +121,7 @@ impl World {
                 state.require(Rule::AdmitsTheMark, is_the_mark);
             }
             if request.is_write {
-                assert!(state.fence(request.gate, resource).fast_path.commit(claim));
+                assert!(state.fence(request.gate, resource).fast_path.commit(claim, None));
                 state.flights[at].phase = Phase::Sent;
                 state.flights[at].may_land[resource] = Some(rank);
             }

@@ -44,7 +44,7 @@ impl World {
         let now = self.clock(state, instance);
         let claim = self.claim(request);
         let term = owned(state, instance);
-        if term.fast_path.admits(claim) {
+        if term.fast_path.admits(claim, None) {
             return ArrivalDecision::Admitted; // the gate's fast path
         }
         let hold = term.hold;
@@ -55,7 +55,7 @@ impl World {
             max_step: None,
             effects: FenceEffects::default(),
         }];
-        let arrival = arrive(&mut parties, true, now, hold);
+        let arrival = arrive(&mut parties, true, now, |_| hold);
         let effects = parties[0].effects;
         self.perform(state, instance, effects);
         arrival
@@ -78,7 +78,7 @@ impl World {
             return;
         }
         let claim = self.claim(request);
-        if !owned(state, instance).fast_path.commit(claim) {
+        if !owned(state, instance).fast_path.commit(claim, None) {
             state.flights[request].phase = Phase::Ended(End::Refused);
         } else if self.breaks(Mutant::PausedAfterTheCheck) {
             state.flights[request].phase = Phase::PastCommitPoint(instance);

@@ -30,16 +30,17 @@ fn contents() -> LedgerContents {
             by: "127.0.0.1:9".into(),
         },
     }];
-    LedgerContents { marks, resets, found }
+    LedgerContents {
+        marks,
+        resets,
+        found,
+        floors: Floors::default(),
+    }
 }
 
 fn written(contents: &LedgerContents) -> Vec<u8> {
     let mut out = Vec::new();
-    let snapshot = LedgerSnapshot {
-        contents: contents.clone(),
-        floors: Floors::default(),
-    };
-    write(&mut out, "file", 1_700_000_000_000, &snapshot, &[].into()).unwrap();
+    write(&mut out, "file", 1_700_000_000_000, contents, &[].into()).unwrap();
     out
 }
 
@@ -64,27 +65,27 @@ const RESET: &str = r#"{"is":"reset","sequence":0,"resource":"a","token":"1","fo
 fn what_is_written_is_read_back() {
     for contents in [contents(), LedgerContents::default()] {
         let export = read(&*written(&contents)).unwrap();
-        assert_eq!(export.snapshot.contents, contents);
+        assert_eq!(export.contents, contents);
         assert_eq!((&*export.kind, &*export.at), ("file", "2023-11-14T22:13:20.000Z"));
     }
 }
 
 #[test]
 fn an_export_cut_anywhere_is_refused() {
-    let snapshot = written(&contents());
+    let bytes = written(&contents());
     // Without its last line feed, it is still complete.
-    for len in 0..snapshot.len() - 1 {
-        assert!(read(&snapshot[..len]).is_err(), "length {len}");
+    for len in 0..bytes.len() - 1 {
+        assert!(read(&bytes[..len]).is_err(), "length {len}");
     }
 }
 
 #[test]
 fn an_export_with_any_bit_changed_is_refused() {
-    let snapshot = written(&contents());
-    for at in 0..snapshot.len() * 8 {
-        let mut bytes = snapshot.clone();
-        bytes[at / 8] ^= 1 << (at % 8);
-        assert!(read(&*bytes).is_err(), "bit {at}");
+    let bytes = written(&contents());
+    for at in 0..bytes.len() * 8 {
+        let mut changed = bytes.clone();
+        changed[at / 8] ^= 1 << (at % 8);
+        assert!(read(&*changed).is_err(), "bit {at}");
     }
 }
 

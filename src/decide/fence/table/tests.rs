@@ -124,7 +124,7 @@ fn a_fence_that_is_pinned_committed_active_or_just_used_stays() {
     assert!(!forget(&table, "a"));
     drop(pinned);
     let (fence, _) = table.get_unpinned(key).unwrap();
-    assert!(fence.door.commit(claim) && !forget(&table, "a") && !fence.door.settle());
+    assert!(fence.door.commit(claim, None) && !forget(&table, "a") && !fence.door.settle());
     *fence.active() = Some(Box::new(()));
     assert!(!forget(&table, "a"));
     *fence.active() = None;
@@ -146,7 +146,7 @@ fn entries_are_used_again_and_an_old_unpinned_handle_fits_none_of_their_later_fe
     assert!(forget(&table, "first"));
     for n in 0..20_000 {
         raise(&table.get_or_insert(table.key(&n.to_string())));
-        assert!(!old.door.commit_in(Claim::Token(Token(1)), Some(generation)));
+        assert!(!old.door.commit(Claim::Token(Token(1)), Some(generation)));
         assert!(old.is_removed_from_table(table.key("first").tag()));
         assert!(n < 500 || forget(&table, &(n - 500).to_string()));
     }

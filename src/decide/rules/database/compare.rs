@@ -2,19 +2,23 @@
 //! can never match. A reload uses it to learn whether the new rules rename resources or refuse more sessions.
 //! The traits [`RuleList`] and [`AnyRule`] say what each method means.
 
-use super::{DatabaseRule, DatabaseRules, LoginSource, ResourceNaming, patterns_in};
+use super::{DatabaseRule, DatabaseRules, LoginSource, ResourceNaming};
 use crate::decide::rules::fold::folded;
 use crate::decide::rules::glob::fits;
 use crate::decide::rules::index::{IndexField, PatternSketch};
 use crate::decide::rules::overlap::{self, RulesComparison};
 use crate::decide::rules::{
-    AnyRule, FenceRename, FenceSummary, FormerRules, RenameEffect, RuleConstraints, RuleList, RuleTerms,
-    changes_locks,
+    AnyRule, FenceRename, FenceSummary, FormerRules, LockMappings, RenameEffect, RuleConstraints, RuleList,
+    RuleTerms, changes_locks,
 };
 
 impl RuleList for DatabaseRules {
     fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
         self.rules.iter().map(|rule| &rule.terms)
+    }
+
+    fn guards(&self) -> &LockMappings {
+        &self.listener.guards
     }
 
     fn former(&self) -> &FormerRules<Self> {
@@ -37,8 +41,8 @@ impl RuleList for DatabaseRules {
 impl DatabaseRules {
     fn compare(&self, before: &Self) -> RulesComparison {
         let lists =
-            [self, before].map(|list| (&list.rules[..], list.former.effective_policy(list.unmatched)));
-        self.former.shortcuts.compare(&before.former.shortcuts, lists)
+            [self, before].map(|list| (&list.rules[..], list.listener.effective_policy(list.unmatched)));
+        self.shortcuts.compare(&before.shortcuts, lists)
     }
 }
 
@@ -50,16 +54,13 @@ impl AnyRule for DatabaseRule {
     }
 
     fn covers(&self, later: &Self) -> bool {
-        let has_all = |mine: &str, theirs: &str| {
-            patterns_in(theirs).all(|theirs| patterns_in(mine).any(|mine| fits(mine, theirs)))
+        let plain = |pattern: &String| match self.fold_case {
+            true => folded(pattern).collect(),
+            false => pattern.clone(),
         };
-        let database = match self.fold_case {
-            true => {
-                let [mine, theirs] = [self, later].map(|rule| folded(&rule.database).collect::<String>());
-                has_all(&mine, &theirs)
-            }
-            false => (!later.fold_case || self.database == "*") && has_all(&self.database, &later.database),
-        };
+        let is_covered = |theirs: String| self.databases.iter().any(|mine| fits(&plain(mine), &theirs));
+        let database = (self.fold_case || !later.fold_case || self.matches_all_databases())
+            && later.databases.iter().map(plain).all(is_covered);
         // A rule matches the user's name after it has stripped the token, so both rules must strip the same part.
         let same_user = || self.user == "*" || self.stripped_sources().eq(later.stripped_sources());
         database && fits(&self.user, &later.user) && same_user()
@@ -67,14 +68,18 @@ impl AnyRule for DatabaseRule {
 
     fn may_meet(&self, other: &Self) -> bool {
         let meet = |a: &str, b: &str| fits(a, b) || fits(b, a) || a.contains('*') && b.contains('*');
-        let meets_theirs = |mine| patterns_in(&other.database).any(|theirs| meet(mine, theirs));
-        (self.fold_case || other.fold_case || patterns_in(&self.database).any(meets_theirs))
+        let meets_theirs = |mine: &String| other.databases.iter().any(|theirs| meet(mine, theirs));
+        (self.fold_case || other.fold_case || self.databases.iter().any(meets_theirs))
             && (meet(&self.user, &other.user) || self.stripped_sources().ne(other.stripped_sources()))
     }
 
     fn demands(&self) -> RuleConstraints {
         let mut constraints = RuleConstraints::default();
-        let databases: Vec<_> = patterns_in(&self.database).map(PatternSketch::glob).collect();
+        let databases: Vec<_> = self
+            .databases
+            .iter()
+            .map(|name| PatternSketch::glob(name))
+            .collect();
         constraints.one_of(&IndexField::Whole, &databases);
         // If the rule strips a token, its pattern applies to the stripped name, which the index doesn't see.
         if !self.fences.iter().any(|fence| fence.strip) {

@@ -17,8 +17,7 @@ pub(crate) enum LoginLabel {
 }
 
 impl LoginLabel {
-    /// The label with this name. `fencegate hold` uses the prefix `fencing.` for PostgreSQL, because gates before
-    /// version 0.3 refuse a login with an unknown name that begins with `fencegate.`.
+    /// The label with this name. `fencegate hold` uses the prefix `fencing.` for PostgreSQL.
     pub(crate) fn named(name: &[u8]) -> Option<LoginLabel> {
         let word = ["fencegate.", "fencing.", "fencing_"].iter().find_map(|prefix| {
             let (start, word) = name.split_at_checked(prefix.len())?;

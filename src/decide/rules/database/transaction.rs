@@ -8,22 +8,22 @@ use crate::decide::rules::{MissingTokenPolicy, RawFieldValue, RawToken, TokenSco
 impl DatabaseRules {
     /// How long a token counts in the sessions of this rule.
     pub(crate) fn scope(&self, rule: Option<&DatabaseRule>) -> TokenScope {
-        rule.map_or(TokenScope::Session, |rule| self.former.scope(rule))
-    }
-
-    /// The value that lists several resources with their tokens. Only a rule with `scope: transaction` reads it.
-    pub(super) fn fence_list<'a>(&self, rule: &DatabaseRule, login: &'a DatabaseLogin) -> Option<&'a [u8]> {
-        rule.fence_list(login)
-            .filter(|_| self.former.scope(rule) == TokenScope::Transaction)
-    }
-
-    /// Whether a statement may skip a fence for which the client has sent neither a resource nor a token.
-    pub(super) fn skips_unnamed(&self, rule: &DatabaseRule) -> bool {
-        rule.missing != MissingTokenPolicy::Deny && self.former.scope(rule) == TokenScope::Transaction
+        rule.map_or(TokenScope::Session, |rule| rule.scope)
     }
 }
 
 impl DatabaseRule {
+    /// The value that lists several resources with their tokens. Only a rule with `scope: transaction` reads it.
+    pub(super) fn usable_fence_list<'a>(&self, login: &'a DatabaseLogin) -> Option<&'a [u8]> {
+        self.fence_list(login)
+            .filter(|_| self.scope == TokenScope::Transaction)
+    }
+
+    /// Whether a statement may skip a fence for which the client has sent neither a resource nor a token.
+    pub(super) fn skips_unnamed(&self) -> bool {
+        self.missing != MissingTokenPolicy::Deny && self.scope == TokenScope::Transaction
+    }
+
     /// Whether the client has given each fence its token and its resource, or a list in their place.
     pub(crate) fn has_all_fence_values(&self, login: &DatabaseLogin) -> bool {
         let mut fences = self.fences.iter().zip(self.tokens(login));

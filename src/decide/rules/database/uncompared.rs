@@ -26,7 +26,7 @@ impl DatabaseRules {
             return NearMiss::token_not_read(subject, rule);
         }
         let measure = |rule: &DatabaseRule, limit| {
-            distance(&rule.database, login.database.as_bytes(), limit)
+            distance(&rule.databases[0], login.database.as_bytes(), limit)
                 + distance(&rule.user, rule.user_for_server(login).as_bytes(), limit)
         };
         let Some((rule, distance)) =
@@ -36,7 +36,7 @@ impl DatabaseRules {
         };
         let why = format!(
             "does not match: it is for the database {} and the user {}",
-            rule.database, rule.user
+            rule.databases[0], rule.user
         );
         NearMiss::near(subject, rule, distance, why)
     }

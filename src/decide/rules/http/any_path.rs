@@ -12,7 +12,7 @@ impl HttpRules {
     /// Like [`path::read`], but an ambiguous path is an error only if its interpretation could change the result.
     #[inline]
     pub(super) fn read_path(&self, path: &str, into: &mut PathSegments) -> Result<(), &'static str> {
-        into.keeps_slashes = self.former.http.keeps_slashes;
+        into.keeps_slashes = self.keeps_slashes;
         let read = match into.keeps_slashes {
             true => path::read_with_kept_slashes(path, self.paths, into),
             false => path::read(path, self.paths, into),
@@ -30,7 +30,7 @@ impl HttpRules {
     fn takes_any_path(&self) -> bool {
         let mut lists = once(self).chain(self.former.iter().map(Arc::as_ref));
         self.paths == PathStrictness::Lenient
-            && lists.all(|list| list.former.s3.is_none() && list.rules.iter().all(HttpRule::ignores_path))
+            && lists.all(|list| list.s3.is_none() && list.rules.iter().all(HttpRule::ignores_path))
     }
 }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use super::claims::deny;
 use super::host::HostPort;
 use super::ids::CapturedIds;
-use super::path_from::{PathFrom, read_query};
+use super::path_from::{DESTINATION, PathFrom, read_query};
 use super::request::{HttpRuleInput, RequestView, split_target};
 use super::{HttpRule, HttpRules};
 use crate::base::Reason;
@@ -22,15 +22,15 @@ impl HttpRules {
     /// The fields other than `Destination` in which some rule reads a second path. They are checked in every write,
     /// because the store obeys them whichever rule matches.
     #[inline]
-    pub(super) fn path_fields(&self) -> &[Box<str>] {
-        self.former.shortcuts.path_fields.get_or_init(|| {
+    pub(super) fn path_fields(&self) -> &[PathFrom] {
+        self.path_fields.get_or_init(|| {
             let fences = self
                 .rules
                 .iter()
-                .filter(|rule| self.former.would_enforce(rule))
+                .filter(|rule| self.listener.would_enforce(rule))
                 .flat_map(|rule| &rule.fences);
             let mut fields: Vec<_> = fences.filter_map(|fence| fence.path_from.clone()).collect();
-            fields.retain(|field| !field.eq_ignore_ascii_case("destination"));
+            fields.retain(|field| !field.is_same_field(&DESTINATION));
             fields.sort();
             fields.dedup();
             fields
@@ -48,7 +48,7 @@ impl HttpRules {
         scratch: &mut RuleScratch,
     ) {
         let fences = found.iter().flat_map(|rule| &rule.fences).enumerate();
-        let fields = fences.filter_map(|(index, fence)| Some((index, fence.path_from.as_deref()?)));
+        let fields = fences.filter_map(|(index, fence)| Some((index, fence.path_from.as_ref()?)));
         if let Some(rule) = found {
             for (index, field) in fields.clone() {
                 if let Err(objection) = self.claim_second_path(view, rule, index, field, scratch) {
@@ -58,20 +58,13 @@ impl HttpRules {
         }
         let own = fields
             .map(|(_, field)| field)
-            .filter(|field| !field.eq_ignore_ascii_case("destination"));
-        let is_own = |field: &str| {
-            own.clone()
-                .any(|own| PathFrom::of(own).is_same_field(PathFrom::of(field)))
-        };
-        let others = self
-            .path_fields()
-            .iter()
-            .map(|field| &**field)
-            .filter(|field| !is_own(field));
+            .filter(|field| !field.is_same_field(&DESTINATION));
+        let is_own = |field: &PathFrom| own.clone().any(|own| own.is_same_field(field));
+        let others = self.path_fields().iter().filter(|field| !is_own(field));
         for field in own
             .clone()
             .chain(others)
-            .chain(is_destination.then_some("destination"))
+            .chain(is_destination.then(|| &*DESTINATION))
         {
             if let Err(objection) = self.check_second_path(view, found, field, scratch) {
                 scratch.claims.add_objection(objection);
@@ -85,11 +78,11 @@ impl HttpRules {
         view: &RequestView<'_>,
         rule: &HttpRule,
         index: usize,
-        field: &str,
+        field: &PathFrom,
         scratch: &mut RuleScratch,
     ) -> Result<(), RuleObjection> {
         let Some(second) = self.read_second_path(view, field, scratch)? else {
-            let detail = match PathFrom::of(field) {
+            let detail = match field {
                 PathFrom::Header(_) => {
                     "the rule takes a second path from a header field, and that field is missing"
                 }
@@ -118,7 +111,7 @@ impl HttpRules {
         &self,
         view: &RequestView<'_>,
         found: Option<&HttpRule>,
-        field: &str,
+        field: &PathFrom,
         scratch: &mut RuleScratch,
     ) -> Result<(), RuleObjection> {
         let Some(second) = self.read_second_path(view, field, scratch)? else {
@@ -137,16 +130,19 @@ impl HttpRules {
     pub(super) fn read_second_path<'a>(
         &self,
         view: &RequestView<'a>,
-        field: &str,
+        field: &PathFrom,
         scratch: &mut RuleScratch,
     ) -> Result<Option<RequestView<'a>>, RuleObjection> {
         let ambiguous = |detail| deny(Reason::AmbiguousPath, detail, None);
-        if let PathFrom::Query { prefix, name } = PathFrom::of(field) {
-            let query = view.query.unwrap_or_default();
-            let is_there = read_query(query, (prefix, name), self.paths, &mut scratch.destination);
-            return Ok(is_there.map_err(ambiguous)?.then_some(*view));
-        }
-        let Some(target) = read(&view.request, field).map_err(ambiguous)? else {
+        let header = match field {
+            PathFrom::Header(name) => name,
+            PathFrom::Query { prefix, name } => {
+                let query = view.query.unwrap_or_default();
+                let is_there = read_query(query, (prefix, name), self.paths, &mut scratch.destination);
+                return Ok(is_there.map_err(ambiguous)?.then_some(*view));
+            }
+        };
+        let Some(target) = read(&view.request, header).map_err(ambiguous)? else {
             return Ok(None);
         };
         let (path, query) = split_target(target);
@@ -177,7 +173,7 @@ impl HttpRule {
     /// Checks that the resources which the rule names for this path are claimed already.
     fn ensure_claimed(&self, second: &RequestView<'_>, scratch: &RuleScratch) -> Result<(), RuleObjection> {
         let own = self.fences.iter().filter(|fence| fence.path_from.is_none());
-        let claimed: BTreeSet<&str> = scratch.claims().map(|claim| claim.resource).collect();
+        let claimed: BTreeSet<&str> = scratch.claims.all().map(|claim| claim.resource).collect();
         for fence in own {
             let template = &fence.resource;
             let ids = CapturedIds::of(template.captures(), second)
@@ -222,8 +218,8 @@ fn without_scheme(text: &str) -> Option<&str> {
     })
 }
 
-fn no_rule_message(field: &str) -> &'static str {
-    match PathFrom::of(field) {
+fn no_rule_message(field: &PathFrom) -> &'static str {
+    match field {
         PathFrom::Header(_) => "no rule matches the Destination",
         PathFrom::Query { .. } => {
             "no rule matches the second path in the query; if the store leaves out the start of the path there, set path_from.prefix"
@@ -231,8 +227,8 @@ fn no_rule_message(field: &str) -> &'static str {
     }
 }
 
-fn other_rule_message(field: &str) -> &'static str {
-    match PathFrom::of(field) {
+fn other_rule_message(field: &PathFrom) -> &'static str {
+    match field {
         PathFrom::Header(_) => "the Destination falls under another rule",
         PathFrom::Query { .. } => {
             "the second path in the query falls under another rule; one rule must match both paths"

@@ -3,8 +3,6 @@
 //! If a rule might match but can't read the request, the request is refused. It never falls through to a laxer rule
 //! or to the `unmatched` policy, because a client could then bypass the fence with an odd spelling.
 
-use std::ptr;
-
 use super::fit::RuleMatch;
 use super::path::PathSegments;
 use super::pattern::PathCapture;
@@ -12,9 +10,9 @@ use super::request::{HeadMatch, RequestView};
 use super::select::InvalidValueError;
 use super::{HttpRule, HttpRules, index_fields};
 use crate::base::Reason;
+use crate::decide::rules::RuleMode;
 use crate::decide::rules::index::IndexField;
 use crate::decide::rules::verdict::{DetailedObjection, ObjectionKind, RuleObjection};
-use crate::decide::rules::{AnyRule, RuleMode};
 
 /// The rule that decides about a request, and whether the request is a write.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +38,7 @@ impl HttpRules {
         segments: &PathSegments,
     ) -> Result<Option<&'r HttpRule>, Box<DetailedObjection>> {
         let value_of = |field: &IndexField| index_fields::field_value(view, segments, field);
-        let found = self.former.shortcuts.first(&self.rules, value_of, |rule| {
+        let found = self.shortcuts.first(&self.rules, value_of, |rule| {
             let head_match = rule.match_head(view, segments);
             (!head_match.is_ruled_out()).then_some((rule, head_match))
         });
@@ -60,14 +58,7 @@ impl HttpRules {
         segments: &PathSegments,
     ) -> Result<Option<&'r HttpRule>, Box<DetailedObjection>> {
         let mut deferred = DeferredRefusals::default();
-        // `HttpRule::index` is public, so it may be wrong in a rule that another crate has built.
-        let is_first = |rule: &&HttpRule| ptr::eq(*rule, first);
-        let start = self
-            .rules
-            .get(first.index)
-            .filter(is_first)
-            .map_or(0, |rule| rule.index);
-        for rule in &self.rules[start..] {
+        for rule in &self.rules[first.index..] {
             match rule.fit(view, segments) {
                 RuleMatch::Head(HeadMatch::Matches) => return deferred.resolve(Some(rule), view, segments),
                 RuleMatch::Head(head_match) if !head_match.is_ruled_out() => {

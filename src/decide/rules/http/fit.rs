@@ -8,7 +8,6 @@ use super::path::PathSegments;
 use super::pattern::PathCapture;
 use super::request::{HeadMatch, RequestView};
 use super::select::{InvalidValueError, check_readable};
-use crate::decide::rules::AnyRule;
 
 /// The result of matching one rule against one request.
 #[derive(Clone, Debug)]
@@ -52,7 +51,7 @@ impl HttpRule {
     /// Whether a match needs more checks than [`HttpRule::match_head`] makes.
     #[inline]
     pub(super) fn needs_more_checks(&self) -> bool {
-        self.path.extra.is_some() || self.path.has_types() || self.fences.is_empty()
+        self.safe_methods.is_some() || self.reads_body() || self.path.has_types() || self.fences.is_empty()
     }
 
     /// The checks after the head has matched: the spelling of the path, the types of its ids, and the body.
@@ -67,7 +66,7 @@ impl HttpRule {
             return RuleMatch::MATCHES;
         }
         let readable = match view.content {
-            RequestContent::Whole(body) => check_readable(body, self.body_formats()),
+            RequestContent::Whole(body) => check_readable(body, &self.body.formats),
             RequestContent::Keys(_) | RequestContent::InQuery => Ok(()),
             RequestContent::Unread => return RuleMatch::NeedsBody,
             RequestContent::OverLimit => Err(InvalidValueError(OVER_LIMIT.into())),
@@ -83,7 +82,7 @@ impl HttpRule {
 
     fn match_body_conditions(&self, view: &RequestView<'_>) -> Result<RuleMatch<'_>, InvalidValueError> {
         let mut unclear = None;
-        for condition in self.body_conditions() {
+        for condition in &self.body.conditions {
             match condition.evaluate(view, self.fold_case)? {
                 BodyMatch::All => {}
                 BodyMatch::Partly if self.writes(view) && !self.passes() => {

@@ -12,77 +12,14 @@ use super::content::RequestContent;
 use super::find::MatchedRule;
 use super::overrides::refuse_header;
 use super::path::{self, PathTail};
-use super::request::{HeadMatch, HttpRuleInput, RequestView, split_target};
+use super::request::{HttpRuleInput, RequestView, split_target};
 use super::special_fields::SpecialFields;
 use super::{HttpRule, HttpRules};
 use crate::base::Reason;
 use crate::decide::rules::verdict::{RequestClaims, RuleObjection, Verdict};
-use crate::decide::rules::{AnyRule, ClientLocks, RawToken, RuleScratch, UnmatchedPolicy};
-
-/// The result of [`HttpRules::judge`].
-#[derive(Clone, Debug)]
-pub enum HttpVerdict<'r> {
-    /// The request goes through without a comparison.
-    Pass {
-        /// The rule that matches the request, if any. It compares no token for this request.
-        rule: Option<&'r HttpRule>,
-        /// Whether the request is a write. The rule of such a write has `action: pass`.
-        write: bool,
-    },
-    /// The request's tokens must be compared with the marks. The claims are in the scratch.
-    Fenced {
-        /// The rule that matches the request.
-        rule: &'r HttpRule,
-        /// Whether the request is a write. The gate tracks only writes while they are in flight.
-        write: bool,
-    },
-    /// The request must not reach the backend.
-    Refused(HttpDenial<'r>),
-}
-
-/// Why a request must not reach the backend, whatever the marks are.
-#[derive(Clone, Debug)]
-pub struct HttpDenial<'r> {
-    /// The reason that the client gets.
-    pub reason: Reason,
-    /// The reason in words.
-    pub detail: &'static str,
-    /// The rule that matches the request, if that is known.
-    pub rule: Option<&'r HttpRule>,
-    /// The index of the offending claim, if the refusal is about a single claim.
-    pub claim: Option<usize>,
-    binds: bool,
-}
-
-impl HttpDenial<'_> {
-    /// Whether the request is refused even if the rule has `mode: observe`. That is so, for example, if the match is
-    /// uncertain, because the request could belong to another rule, which enforces.
-    #[must_use]
-    pub fn binds(&self) -> bool {
-        self.binds
-    }
-}
+use crate::decide::rules::{ClientLocks, RawToken, RuleScratch, UnmatchedPolicy};
 
 impl HttpRules {
-    /// Finds the rule, the resources and the tokens of a request. It sees no body, so a rule that reads one refuses the
-    /// request.
-    pub fn judge<'r>(&'r self, request: &HttpRuleInput<'_>, scratch: &mut RuleScratch) -> HttpVerdict<'r> {
-        let MatchedRule { rule, write } = self.extract(request, RequestContent::Unread, scratch);
-        match (scratch.claims.objection(), rule) {
-            (Some(objection), _) => HttpVerdict::Refused(HttpDenial {
-                reason: objection.reason(),
-                detail: objection.detail(),
-                rule,
-                claim: objection.claim,
-                binds: objection.observer().is_none(),
-            }),
-            (None, Some(rule)) if scratch.claims.verdict() != Verdict::Pass => {
-                HttpVerdict::Fenced { rule, write }
-            }
-            (None, _) => HttpVerdict::Pass { rule, write },
-        }
-    }
-
     /// Puts the claims of a request into the scratch.
     pub(crate) fn extract(
         &self,
@@ -242,7 +179,7 @@ impl HttpRules {
         claims: &mut RequestClaims,
     ) -> Result<(), RuleObjection> {
         let is_relevant = view.write || found.is_some() || self.has_token(view);
-        if special.method_override && !self.former.http.allows_override {
+        if special.method_override && !self.allows_override {
             return Err(refuse_header(found));
         }
         refuse_other_path(special, found, is_relevant)?;
@@ -250,23 +187,6 @@ impl HttpRules {
             claims.add_objection(deny(Reason::BadRequest, HOP_BY_HOP, found));
         }
         Ok(())
-    }
-
-    /// For explanations: the result of matching each rule against the request's head. Empty if the path is ambiguous.
-    pub fn trace(
-        &self,
-        request: &HttpRuleInput<'_>,
-        scratch: &mut RuleScratch,
-    ) -> Vec<(&HttpRule, HeadMatch)> {
-        let (path, view) = self.request_view(request, &SpecialFields::default(), RequestContent::Unread);
-        if self.read_path(path, &mut scratch.segments).is_err() {
-            return Vec::new();
-        }
-        let segments = &scratch.segments;
-        self.rules
-            .iter()
-            .map(|rule| (rule, rule.match_head(&view, segments)))
-            .collect()
     }
 
     /// The request's path, and the rest of the request in the form that the rules read.
@@ -285,7 +205,7 @@ impl HttpRules {
             content,
             query,
             locks: ClientLocks {
-                guards: &self.former.guards,
+                guards: &self.listener.guards,
                 name: special.lock,
                 list: special.tokens,
             },

@@ -13,7 +13,6 @@ mod claims;
 mod condition;
 mod content;
 mod destination;
-mod extra_terms;
 mod field_value;
 mod find;
 mod fit;
@@ -26,6 +25,7 @@ mod pass_action;
 mod path_from;
 mod pattern;
 mod query;
+mod reading;
 mod renamed;
 mod request;
 mod s3;
@@ -44,30 +44,33 @@ pub mod why;
 
 use std::hash::Hash;
 use std::ops::Deref;
+use std::sync::OnceLock;
 
 pub(crate) use self::body_condition::BodyCondition;
 pub(crate) use self::capture::{IdSource, NamedCapture};
 pub use self::condition::{HostPattern, RequestConditions, ValuePattern};
 pub(crate) use self::content::RequestContent;
-pub(crate) use self::extra_terms::ExtraRuleTerms;
-pub use self::judge::{HttpDenial, HttpVerdict};
-pub(crate) use self::path_from::PathFrom;
+pub use self::path_from::PathFrom;
 pub use self::pattern::PathPattern;
+pub use self::reading::BodyTerms;
+use self::reading::RulesNeeds;
 pub use self::request::{HeadMatch, HttpRuleInput};
 pub(crate) use self::s3::S3Extraction;
 pub(crate) use self::segment::check_capture_name;
 pub use self::source::{HttpTokenCarrier, TokenSource};
 pub use self::template::{ResourceTemplate, is_field_name};
 use super::overlap::{self, RulesComparison};
+use super::shortcuts::RuleShortcuts;
 use super::url::{host, path};
 use super::{
-    AnyRule, FenceRename, FenceSummary, FormerRules, PathStrictness, RenameEffect, RuleAction,
-    RuleConstraints, RuleList, RuleTerms, UnmatchedPolicies, includes_all,
+    AnyRule, FenceRename, FenceSummary, FormerRules, ListenerTerms, LockMappings, PathStrictness,
+    RenameEffect, RuleConstraints, RuleList, RuleTerms, S3Domains, UnmatchedPolicies, has_fences,
+    includes_all,
 };
 use crate::base::TokenFormat;
 
 /// The rules of one HTTP listener.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct HttpRules {
     /// The rules, in order. The first rule that matches a request applies.
     pub rules: Box<[HttpRule]>,
@@ -77,8 +80,22 @@ pub struct HttpRules {
     pub paths: PathStrictness,
     /// What happens to requests that no rule matches.
     pub unmatched: UnmatchedPolicies,
+    /// The domains of a listener with the key `s3`.
+    pub s3: Option<S3Domains>,
+    /// `encoded_slashes: keep`.
+    pub keeps_slashes: bool,
+    /// `method_override: allow`.
+    pub allows_override: bool,
+    /// The settings that the listeners of all protocols give their rules.
+    pub listener: ListenerTerms,
     /// The rules of earlier configurations that named resources differently.
     pub former: FormerRules<HttpRules>,
+    /// Set by [`HttpRules::with_shortcuts`].
+    pub shortcuts: RuleShortcuts,
+    /// Set by [`HttpRules::with_shortcuts`].
+    pub needs: RulesNeeds,
+    /// See [`HttpRules::path_fields`].
+    pub path_fields: OnceLock<Vec<PathFrom>>,
 }
 
 /// One rule of an HTTP listener.
@@ -90,8 +107,12 @@ pub struct HttpRule {
     pub path: PathPattern,
     /// The methods of the writes that the rule matches; `None` for all writes.
     pub methods: Option<Box<[Box<str>]>>,
-    /// Further conditions that a request must meet.
+    /// The methods that only read under this rule. They replace the listener's list.
+    pub safe_methods: Option<Box<[Box<str>]>>,
+    /// Further conditions that a request's head must meet.
     pub conditions: RequestConditions,
+    /// What the rule reads in a request's body.
+    pub body: BodyTerms,
     /// The fences: at least one, unless the rule denies or passes.
     pub fences: Box<[HttpFence]>,
 }
@@ -101,9 +122,8 @@ pub struct HttpRule {
 pub struct HttpFence {
     /// How the resource is named.
     pub resource: ResourceTemplate,
-    /// The header field whose path names the resource, or `PREFIX?NAME` for a query field; `None` for the
-    /// request's own path.
-    pub path_from: Option<Box<str>>,
+    /// The field whose path names the resource; `None` for the request's own path.
+    pub path_from: Option<PathFrom>,
     /// Where the token comes from.
     pub token: TokenSource,
     /// How the tokens are written.
@@ -134,25 +154,34 @@ impl HttpRules {
         is_of_locks.contains(&true) || self.samples().any(reads)
     }
 
-    /// Builds the index that makes a long list of rules fast. The rules must not change after this.
-    pub(crate) fn with_shortcuts(self) -> HttpRules {
-        self.former.shortcuts.make(&self.rules, HttpRule::fields_read);
+    /// Finds what the rules need, and builds the index that makes a long list fast. The rules must not change after this.
+    pub(crate) fn with_shortcuts(mut self) -> HttpRules {
+        self.needs = RulesNeeds::of(&self.rules);
+        self.shortcuts.make(&self.rules, HttpRule::fields_read);
         self
     }
 
     /// A subset of the rules that reads every field that the whole list reads.
     fn samples(&self) -> impl Iterator<Item = &HttpRule> {
-        self.former.shortcuts.samples(&self.rules)
+        self.shortcuts.samples(&self.rules)
+    }
+
+    /// Whether both lists see the same path in every request that both accept.
+    fn sees_same_paths(&self, other: &HttpRules) -> bool {
+        match (&self.s3, &other.s3) {
+            (Some(one), Some(other)) => one.agree_with(other),
+            (one, other) => one == other,
+        }
     }
 
     fn compare(&self, before: &Self) -> RulesComparison {
         let lists = [self, before].map(|list| {
             (
                 &list.rules[..],
-                list.former.effective_policy(list.unmatched.writes),
+                list.listener.effective_policy(list.unmatched.writes),
             )
         });
-        self.former.shortcuts.compare(&before.former.shortcuts, lists)
+        self.shortcuts.compare(&before.shortcuts, lists)
     }
 }
 
@@ -161,8 +190,8 @@ impl RuleList for HttpRules {
         self.rules.iter().map(|rule| &rule.terms)
     }
 
-    fn has_fences(&self) -> bool {
-        self.rules.iter().any(|rule| rule.enforces() && !rule.passes())
+    fn guards(&self) -> &LockMappings {
+        &self.listener.guards
     }
 
     fn former(&self) -> &FormerRules<HttpRules> {
@@ -170,7 +199,11 @@ impl RuleList for HttpRules {
     }
 
     fn renaming(&self, before: &Self) -> RenameEffect {
-        self.compare(before).renaming
+        // If the key `s3` changes where the bucket's name is read, the rules see other paths.
+        match !self.sees_same_paths(before) && has_fences(self) && has_fences(before) {
+            true => RenameEffect::Renamed,
+            false => self.compare(before).renaming,
+        }
     }
 
     fn renamed_fences(&self, before: &Self) -> Vec<FenceRename> {
@@ -199,13 +232,9 @@ impl AnyRule for HttpRule {
     fn covers(&self, later: &HttpRule) -> bool {
         let takes_all_methods = self.methods.is_none() && self.matches_reads();
         includes_all(self.methods.as_deref(), later.methods.as_deref())
-            && (takes_all_methods || self.own_safe_methods() == later.own_safe_methods())
+            && (takes_all_methods || self.safe_methods == later.safe_methods)
             && (self.matches_reads() || !later.matches_reads() && (self.passes() || !later.passes_reads()))
             && self.covers_target(later, &later.conditions.hosts)
-    }
-
-    fn passes(&self) -> bool {
-        self.fences.is_empty() && self.action == RuleAction::Fence
     }
 
     fn may_meet(&self, other: &HttpRule) -> bool {
@@ -257,10 +286,9 @@ impl HttpRule {
     fn reads_header(&self, name: &str) -> bool {
         let is_of_body = BODY_FIELDS.iter().any(|known| known.eq_ignore_ascii_case(name));
         let is_of_fence = |fence: &HttpFence| {
-            let path_from = fence.path_from.as_deref();
             fence.token.reads_header(name)
                 || fence.resource.uses_header(name)
-                || path_from.is_some_and(|from| from.eq_ignore_ascii_case(name))
+                || fence.path_from.as_ref().is_some_and(|from| from.is_header(name))
         };
         is_of_body && self.reads_body() || self.fences.iter().any(is_of_fence)
     }

@@ -16,15 +16,14 @@ use super::{HttpRule, HttpRules, is_field_name};
 use crate::base::Reason;
 use crate::base::field::{OverrideKind, overridden_by};
 use crate::decide::rules::verdict::{DetailedObjection, ObjectionKind, RuleObjection};
-use crate::decide::rules::{AnyRule, RuleMode, RuleScratch};
+use crate::decide::rules::{RuleMode, RuleScratch};
 use crate::wire::body::{BodyFormat, BodySelector, BodyValue, LazyBody};
 
 impl HttpRules {
     /// False if [`HttpRules::apply_overrides`] has nothing to do.
     #[inline]
     pub(super) fn may_be_overridden(&self, found: Option<&HttpRule>) -> bool {
-        let options = &self.former.http;
-        options.allows_override || options.reads_forms || found.is_some_and(HttpRule::needs_more_checks)
+        self.allows_override || self.needs.reads_forms || found.is_some_and(HttpRule::needs_more_checks)
     }
 
     /// Adds the claims (resources with their tokens) that the request makes under its override methods. `taken` is the
@@ -47,7 +46,7 @@ impl HttpRules {
             let (_, other) = self.request_view(&request, special, view.content);
             let other = self.find_and_apply_rule(&other, special, scratch)?;
             taken.write |= other.write;
-            if !taken.rule.is_some_and(|rule| rule.enforces() && !rule.passes()) {
+            if !taken.rule.is_some_and(|rule| rule.enforces()) {
                 taken.rule = other.rule.or(taken.rule);
             }
         }
@@ -63,7 +62,7 @@ impl HttpRules {
         view: &RequestView<'_>,
         scratch: &mut RuleScratch,
     ) -> Option<Vec<String>> {
-        let is_allowed = self.former.http.allows_override;
+        let is_allowed = self.allows_override;
         let form_rule = self.rule_with_form(found, view, &scratch.segments);
         let objecting_rule = form_rule.or(found.filter(|rule| rule.exempts(view)));
         if objecting_rule.is_none() && !is_allowed {
@@ -89,7 +88,7 @@ impl HttpRules {
         view: &RequestView<'_>,
         segments: &PathSegments,
     ) -> Option<&HttpRule> {
-        if !self.former.http.reads_forms {
+        if !self.needs.reads_forms {
             return None;
         }
         let head_match = &self.rules[..found.map_or(self.rules.len(), |rule| rule.index + 1)];

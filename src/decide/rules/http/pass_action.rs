@@ -6,8 +6,8 @@ use super::path::PathSegments;
 use super::request::RequestView;
 use super::{HttpRule, SAFE_METHODS};
 use crate::base::Reason;
+use crate::decide::rules::ReadPolicy;
 use crate::decide::rules::verdict::RequestClaims;
-use crate::decide::rules::{AnyRule, ReadPolicy};
 
 impl HttpRule {
     /// Applies this rule, which has `action: pass` and has matched the request.

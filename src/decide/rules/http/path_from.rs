@@ -1,36 +1,41 @@
 //! A fence's `path_from` key. It names the header field or query field that holds a request's *second path*, such as
-//! the target of a move. This file parses the key, and reads a second path from a query.
+//! the target of a move. This file also reads a second path from a query.
+
+use std::sync::LazyLock;
 
 use super::PathStrictness;
 use super::path::{self, PathSegments};
 use super::query::{self, PlusMeaning, QueryField};
 use crate::base::percent;
 
-/// [`super::HttpFence::path_from`], taken apart.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum PathFrom<'a> {
-    Header(&'a str),
-    /// The query field `name`. The store leaves `prefix` out of the path in that field.
+/// The field of a request that holds a second path.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum PathFrom {
+    /// The header field of this name.
+    Header(Box<str>),
+    /// A query field.
     Query {
-        prefix: &'a str,
-        name: &'a str,
+        /// The start of the path, which the store leaves out in that field.
+        prefix: Box<str>,
+        /// The field's name.
+        name: Box<str>,
     },
 }
 
-impl<'a> PathFrom<'a> {
-    pub(crate) fn of(text: &'a str) -> PathFrom<'a> {
-        match text.split_once('?') {
-            Some((prefix, name)) => PathFrom::Query { prefix, name },
-            None => PathFrom::Header(text),
-        }
+/// WebDAV's field, which the gate checks in each write.
+pub(super) static DESTINATION: LazyLock<PathFrom> = LazyLock::new(|| PathFrom::Header("destination".into()));
+
+impl PathFrom {
+    pub(super) fn is_header(&self, name: &str) -> bool {
+        matches!(self, PathFrom::Header(own) if own.eq_ignore_ascii_case(name))
     }
 
     /// Whether both read the same field of a request.
-    pub(super) fn is_same_field(self, other: PathFrom<'_>) -> bool {
+    pub(super) fn is_same_field(&self, other: &PathFrom) -> bool {
         match (self, other) {
-            (PathFrom::Header(mine), PathFrom::Header(theirs)) => mine.eq_ignore_ascii_case(theirs),
+            (_, PathFrom::Header(theirs)) => self.is_header(theirs),
             (PathFrom::Query { name, .. }, PathFrom::Query { name: theirs, .. }) => name == theirs,
-            _ => false,
+            (PathFrom::Header(_), PathFrom::Query { .. }) => false,
         }
     }
 }

@@ -7,9 +7,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
-use std::sync::Arc;
 
-use super::extra_terms::ExtraRuleTerms;
 use super::mixed::MixedSegment;
 use super::path::{PathSegments, PathTail};
 use super::request::HeadMatch;
@@ -27,8 +25,6 @@ pub struct PathPattern {
     takes_rest: bool,
     /// The captures that have a type.
     pub(super) typed: Box<[PathCapture]>,
-    /// Settings of the pattern's rule. They are stored here because the public rule type can't get another field.
-    pub(super) extra: Option<Arc<ExtraRuleTerms>>,
 }
 
 /// The longest path that Linux knows.
@@ -96,13 +92,6 @@ impl PathPattern {
         })
     }
 
-    pub(crate) fn with_extra_terms(self, extra: Option<ExtraRuleTerms>) -> PathPattern {
-        PathPattern {
-            extra: extra.map(Arc::new),
-            ..self
-        }
-    }
-
     /// The pattern of a rule without a path: it matches every path.
     #[must_use]
     pub fn any() -> PathPattern {
@@ -111,7 +100,6 @@ impl PathPattern {
             segments: Box::default(),
             takes_rest: true,
             typed: Box::default(),
-            extra: None,
         }
     }
 

@@ -11,6 +11,7 @@ use super::claims::deny;
 use super::content::RequestContent;
 use super::ids::CapturedIds;
 use super::path::{self, PathSegments};
+use super::path_from::{DESTINATION, PathFrom};
 use super::request::{HttpRuleInput, RequestView};
 use super::special_fields::SpecialFields;
 use super::{HttpRule, HttpRules, PathStrictness};
@@ -35,8 +36,8 @@ impl HttpRules {
             let mut former_claims = Vec::new();
             let named = earlier.add_names_for_path(view, &scratch.segments, None, &mut former_claims);
             named.map_err(ambiguous)?;
-            let fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
-            for field in fields.chain(["destination"]).filter(|_| view.write) {
+            let fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_ref());
+            for field in fields.chain([&*DESTINATION]).filter(|_| view.write) {
                 if let Some(second) = self.read_second_path(view, field, scratch)? {
                     let named = earlier.add_names_for_path(
                         &second,
@@ -91,14 +92,14 @@ impl HttpRules {
         for earlier in self
             .former
             .iter()
-            .filter(|earlier| !earlier.former.sees_same_paths(&self.former))
+            .filter(|earlier| !earlier.sees_same_paths(self))
         {
             let (path, mut view) = self.request_view(
                 request,
                 &SpecialFields::of(request.fields),
                 RequestContent::Unread,
             );
-            let located = match &earlier.former.s3 {
+            let located = match &earlier.s3 {
                 Some(domains) => domains.locate(request.host, path, &mut segments),
                 None => path::read(path, PathStrictness::Lenient, &mut segments)
                     .ok()
@@ -116,9 +117,9 @@ impl HttpRules {
             {
                 continue;
             }
-            let has_unread_keys = is_bucket && request.method == "POST" && self.former.s3.is_none();
+            let has_unread_keys = is_bucket && request.method == "POST" && self.s3.is_none();
             let loses_its_fence =
-                view.write && rule.is_none() && !former_claims.is_empty() && earlier.former.s3.is_some();
+                view.write && rule.is_none() && !former_claims.is_empty() && earlier.s3.is_some();
             if has_unread_keys || loses_its_fence {
                 scratch
                     .claims
@@ -132,12 +133,12 @@ impl HttpRules {
     }
 
     /// Adds to `claims` the resources that these (earlier) rules name for one path. If it is a second path, `field` is
-    /// the header field that holds it.
+    /// the field that holds it.
     fn add_names_for_path(
         &self,
         view: &RequestView<'_>,
         segments: &PathSegments,
-        field: Option<&str>,
+        field: Option<&PathFrom>,
         claims: &mut Vec<FormerClaim>,
     ) -> Result<(), FormerNamesError> {
         let found = self.find(view, segments);
@@ -158,10 +159,10 @@ impl HttpRules {
             return Ok(());
         };
         // If the rule has no fence for this field, use the fences that the rule applies to a request's main path.
-        let mut known = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
-        let field = field.and_then(|field| known.find(|known| known.eq_ignore_ascii_case(field)));
+        let mut known = rule.fences.iter().filter_map(|fence| fence.path_from.as_ref());
+        let field = field.and_then(|field| known.find(|known| known.is_same_field(field)));
         let fences = rule.fences.iter().enumerate();
-        let fences = fences.filter(|(_, fence)| fence.path_from.as_deref() == field);
+        let fences = fences.filter(|(_, fence)| fence.path_from.as_ref() == field);
         for (index, fence) in fences {
             let template = &fence.resource;
             let ids = CapturedIds::of_valid_values(template.captures(), view)
@@ -215,7 +216,8 @@ impl HttpRule {
             .names(&ids, view, &scratch.segments, self.fold_case)
             .ok()?;
         let chosen: HashMap<_, _> = scratch
-            .claims()
+            .claims
+            .all()
             .map(|claim| (claim.resource, claim.token))
             .collect();
         Some(names.iter().map(|name| *chosen.get(&**name)?).collect())

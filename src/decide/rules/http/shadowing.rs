@@ -13,11 +13,10 @@ use crate::decide::rules::ShadowingRules;
 impl HttpRule {
     /// Whether this rule matches or refuses every request of `later` for these hosts, if methods are ignored.
     pub(super) fn covers_target(&self, later: &HttpRule, hosts: &[HostPattern]) -> bool {
-        let in_body = self.body_conditions();
+        let in_body = &self.body.conditions;
         let depends_on_case =
             || self.path.has_text() || self.conditions.depend_on_case() || !in_body.is_empty();
-        let is_demanded =
-            |own: &BodyCondition| later.body_conditions().iter().any(|theirs| own.covers(theirs));
+        let is_demanded = |own: &BodyCondition| later.body.conditions.iter().any(|theirs| own.covers(theirs));
         let path = match self.fold_case {
             true => self.path.covers_with(&later.path, true),
             false => self.path.covers(&later.path) && !(later.fold_case && depends_on_case()),

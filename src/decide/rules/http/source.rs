@@ -30,15 +30,6 @@ pub enum HttpTokenCarrier {
 }
 
 impl TokenSource {
-    /// A header field with this name.
-    #[must_use]
-    pub fn header(name: &str) -> TokenSource {
-        TokenSource {
-            carrier: HttpTokenCarrier::Header([name.into()].into()),
-            pattern: None,
-        }
-    }
-
     /// Finds the token of a request.
     #[must_use]
     pub fn find_token<'a>(&self, request: &HttpRuleInput<'a>) -> RawToken<'a> {

@@ -43,15 +43,11 @@ enum TemplatePart {
 
 impl ResourceTemplate {
     /// Reads a template for the captures of `pattern`.
+    /// `named` are the rule's further captures.
     ///
     /// # Errors
     /// The text says what is wrong, and how to write the template.
-    pub fn parse(text: &str, pattern: &PathPattern) -> Result<ResourceTemplate, String> {
-        ResourceTemplate::parse_with(text, pattern, &[])
-    }
-
-    /// Like [`ResourceTemplate::parse`], for a rule with named captures.
-    pub(crate) fn parse_with(
+    pub(crate) fn parse(
         text: &str,
         pattern: &PathPattern,
         named: &[NamedCapture],

@@ -10,11 +10,12 @@ mod tokens;
 use httparse::Header;
 
 use crate::base::{Reason, Token, TokenFormat};
+use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::{
-    AnyRule, ClientIdentity, FormerRules, HeadMatch, HttpFence, HttpRule, HttpRuleInput, HttpRules,
-    HttpVerdict, MissingTokenPolicy, PathPattern, PathStrictness, ReadPolicy, RequestConditions,
-    ResourceTemplate, RuleMode, RuleScratch, RuleTerms, SAFE_METHODS, TokenSource, UnmatchedPolicies,
-    UnmatchedPolicy,
+    AnyRule, BodyTerms, ClientIdentity, HeadMatch, HttpFence, HttpRule, HttpRuleInput, HttpRules,
+    HttpTokenCarrier, MissingTokenPolicy, PathPattern, PathStrictness, ReadPolicy, RequestConditions,
+    RequestContent, ResourceTemplate, RuleMode, RuleScratch, RuleTerms, SAFE_METHODS, TokenSource,
+    UnmatchedPolicies, UnmatchedPolicy,
 };
 
 const TOKEN: (&str, &str) = ("Fencing-Token", "7");
@@ -25,9 +26,9 @@ pub(in crate::decide::rules) const ONLY_READS: UnmatchedPolicies = UnmatchedPoli
 
 fn fence(resource: &str, header: &str, format: TokenFormat, path: &PathPattern) -> HttpFence {
     HttpFence {
-        resource: ResourceTemplate::parse(resource, path).unwrap(),
+        resource: ResourceTemplate::parse(resource, path, &[]).unwrap(),
         path_from: None,
-        token: TokenSource::header(header),
+        token: in_header(header),
         format,
         max_step: None,
     }
@@ -73,7 +74,9 @@ pub(in crate::decide::rules) fn rule(path: &str, resource: &str) -> HttpRule {
         fences: [fence(resource, "Fencing-Token", TokenFormat::Integer, &path)].into(),
         path,
         methods: None,
+        safe_methods: None,
         conditions: RequestConditions::default(),
+        body: BodyTerms::default(),
     }
 }
 
@@ -82,11 +85,11 @@ pub(in crate::decide::rules) fn set(mut rules: Vec<HttpRule>) -> HttpRules {
         rule.terms.index = index;
     }
     HttpRules {
-        former: FormerRules::default(),
         rules: rules.into(),
         safe_methods: SAFE_METHODS.map(Box::from).into(),
         paths: PathStrictness::Strict,
         unmatched: ONLY_READS,
+        ..HttpRules::default()
     }
 }
 
@@ -107,11 +110,14 @@ fn ask_at(host: &str, rules: &HttpRules, method: &str, target: &str, fields: &[(
     let fields: Vec<_> = fields.iter().copied().map(field).collect();
     let request = request(method, host, target, &fields);
     let mut scratch = RuleScratch::default();
-    match rules.judge(&request, &mut scratch) {
-        HttpVerdict::Pass { .. } => "pass".into(),
-        HttpVerdict::Refused(refusal) => refusal.reason.as_str().into(),
-        HttpVerdict::Fenced { write, .. } => {
-            let claims = scratch.claims().map(|c| match c.token {
+    let write = rules
+        .extract(&request, RequestContent::Unread, &mut scratch)
+        .write;
+    match (scratch.claims.objection(), scratch.claims.verdict()) {
+        (Some(objection), _) => objection.reason().as_str().into(),
+        (None, Verdict::Pass) => "pass".into(),
+        (None, _) => {
+            let claims = scratch.claims.all().map(|c| match c.token {
                 Some(Token(n)) => format!("{}={n}", c.resource),
                 None => format!("{}=none", c.resource),
             });
@@ -123,9 +129,31 @@ fn ask_at(host: &str, rules: &HttpRules, method: &str, target: &str, fields: &[(
 
 /// Whether the refusal of this request holds even if its rule only observes.
 fn refusal_binds(rules: &HttpRules, method: &str, target: &str, fields: &[Header<'_>]) -> bool {
-    match rules.judge(&request(method, "h", target, fields), &mut RuleScratch::default()) {
-        HttpVerdict::Refused(refusal) => refusal.binds(),
-        other => panic!("{other:?}"),
+    let mut scratch = RuleScratch::default();
+    rules.extract(
+        &request(method, "h", target, fields),
+        RequestContent::Unread,
+        &mut scratch,
+    );
+    scratch.claims.objection().unwrap().observer().is_none()
+}
+
+/// The result of matching each rule against the request's head.
+fn head_matches(rules: &HttpRules, request: &HttpRuleInput<'_>) -> Vec<HeadMatch> {
+    let (path, view) = rules.request_view(request, &Default::default(), RequestContent::Unread);
+    let mut segments = Default::default();
+    rules.read_path(path, &mut segments).unwrap();
+    rules
+        .rules
+        .iter()
+        .map(|rule| rule.match_head(&view, &segments))
+        .collect()
+}
+
+pub(in crate::decide::rules) fn in_header(name: &str) -> TokenSource {
+    TokenSource {
+        carrier: HttpTokenCarrier::Header([name.into()].into()),
+        pattern: None,
     }
 }
 
@@ -319,12 +347,10 @@ fn the_first_rule_for_path_and_method_takes_the_request() {
     assert_eq!(with("delete"), "bad-request");
     assert_eq!(put(&rules, "/x"), "unmatched-write");
     let request = request("PUT", "", "/x/y", &[]);
-    let trace: Vec<HeadMatch> = rules
-        .trace(&request, &mut RuleScratch::default())
-        .into_iter()
-        .map(|(_, t)| t)
-        .collect();
-    assert_eq!(trace, [HeadMatch::OtherMethod, HeadMatch::Matches]);
+    assert_eq!(
+        head_matches(&rules, &request),
+        [HeadMatch::OtherMethod, HeadMatch::Matches]
+    );
 }
 
 #[test]
@@ -548,12 +574,10 @@ fn if_two_fences_name_a_resource_the_smaller_step_counts() {
         let fields = [("A", b"1"), ("B", b"1")].map(|(name, value)| Header { name, value });
         let request = request("PUT", "h", "/0/0", &fields);
         let mut scratch = RuleScratch::default();
-        assert!(matches!(
-            rules.judge(&request, &mut scratch),
-            HttpVerdict::Fenced { .. }
-        ));
-        assert_eq!(scratch.claims().len(), 1);
-        assert_eq!(scratch.claim(0).unwrap().max_step, counts, "{steps:?}");
+        rules.extract(&request, RequestContent::Unread, &mut scratch);
+        assert_eq!(scratch.claims.verdict(), Verdict::Compare);
+        assert_eq!(scratch.claims.all().len(), 1);
+        assert_eq!(scratch.claims.get(0).unwrap().max_step, counts, "{steps:?}");
     }
 }
 
@@ -605,11 +629,12 @@ fn a_refusal_says_which_claim_it_is_about() {
     let rules = example();
     let request = request("PUT", "h", "/orders/1", &[]);
     let mut scratch = RuleScratch::default();
-    match rules.judge(&request, &mut scratch) {
-        HttpVerdict::Refused(refusal) => {
-            assert_eq!(refusal.reason, Reason::MissingToken);
+    rules.extract(&request, RequestContent::Unread, &mut scratch);
+    match scratch.claims.verdict() {
+        Verdict::Refuse(refusal) => {
+            assert_eq!(refusal.reason(), Reason::MissingToken);
             assert_eq!(
-                scratch.claim(refusal.claim.unwrap()).unwrap().resource,
+                scratch.claims.get(refusal.claim.unwrap()).unwrap().resource,
                 "orders/1"
             );
         }
@@ -640,7 +665,7 @@ fn invalid_patterns_and_templates_are_refused() {
         "{}",
         "x\n",
     ] {
-        assert!(ResourceTemplate::parse(bad, &path).is_err(), "{bad:?}");
+        assert!(ResourceTemplate::parse(bad, &path, &[]).is_err(), "{bad:?}");
     }
     for good in [
         "x",
@@ -651,14 +676,14 @@ fn invalid_patterns_and_templates_are_refused() {
         "{header.X-A}",
         "{query.a b}",
     ] {
-        assert!(ResourceTemplate::parse(good, &path).is_ok(), "{good:?}");
+        assert!(ResourceTemplate::parse(good, &path, &[]).is_ok(), "{good:?}");
     }
 }
 
 #[test]
 fn templates_overlap_if_some_name_fits_both() {
     let path = PathPattern::parse("/{a}/{b}/{*rest}").unwrap();
-    let read = |text| ResourceTemplate::parse(text, &path).unwrap();
+    let read = |text| ResourceTemplate::parse(text, &path, &[]).unwrap();
     for (first, second, fold_case, wanted) in [
         ("bucket/{a}", "bucket/{b}", false, true),
         ("bucket/{a}", "bucket/x", false, true),
@@ -860,11 +885,11 @@ fn judging_a_write_uses_the_same_buffers_again() {
     let fields = [field(("Fencing-Token", "34"))];
     let request = request("PUT", "h", "/b/bucket/some%20key", &fields);
     let mut scratch = RuleScratch::default();
-    let name = |scratch: &RuleScratch| scratch.claim(0).map(|c| c.resource.as_ptr());
-    rules.judge(&request, &mut scratch);
+    let name = |scratch: &RuleScratch| scratch.claims.get(0).map(|c| c.resource.as_ptr());
+    rules.extract(&request, RequestContent::Unread, &mut scratch);
     let warm = name(&scratch);
     for _ in 0..100 {
-        rules.judge(&request, &mut scratch);
+        rules.extract(&request, RequestContent::Unread, &mut scratch);
         assert_eq!(name(&scratch), warm);
     }
 }

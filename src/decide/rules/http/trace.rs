@@ -126,7 +126,7 @@ impl HttpRule {
     /// Details that the public [`explain_match`] can't know: the body conditions that hold, or the name of an ambiguous field.
     fn head_remark(&self, head_match: HeadMatch, view: &RequestView<'_>) -> String {
         if head_match == HeadMatch::Matches {
-            let conditions = self.body_conditions().iter();
+            let conditions = self.body.conditions.iter();
             return conditions
                 .map(|condition| format!(", {}", condition.description()))
                 .collect();

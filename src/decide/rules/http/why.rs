@@ -6,26 +6,9 @@ use super::request::split_target;
 use super::template::segments_of;
 use crate::base::TokenFormat;
 use crate::decide::rules::{
-    HeadMatch, HttpFence, HttpRule, HttpRuleInput, HttpRules, HttpTokenCarrier, PathStrictness, RawToken,
-    RequestConditions, RuleScratch, TokenSource, ValuePattern,
+    HeadMatch, HttpFence, HttpRule, HttpRuleInput, HttpTokenCarrier, PathStrictness, RawToken,
+    RequestConditions, TokenSource, ValuePattern,
 };
-
-/// The first rule for the request's path, and why it doesn't match the request. `None` if no rule is for this path.
-pub fn explain_nearest_rule(
-    rules: &HttpRules,
-    request: &HttpRuleInput<'_>,
-    scratch: &mut RuleScratch,
-) -> Option<String> {
-    let head_match = rules.trace(request, scratch);
-    let (rule, head_match) = head_match
-        .into_iter()
-        .find(|(_, head_match)| *head_match != HeadMatch::OtherPath)?;
-    Some(format!(
-        "rule {} {}",
-        rule.name,
-        explain_match(rule, head_match, request)
-    ))
-}
 
 /// Says why the rule matches the request, or why not. `head_match` is the result of the match.
 pub fn explain_match(rule: &HttpRule, head_match: HeadMatch, request: &HttpRuleInput<'_>) -> String {

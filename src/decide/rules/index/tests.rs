@@ -5,17 +5,16 @@ use crate::base::TokenFormat;
 use crate::decide::rules::database::{
     DatabaseFence, DatabaseLogin, DatabaseRule, DatabaseRules, LoginField, LoginSource, ResourceNaming,
 };
-use crate::decide::rules::http::tests::{ONLY_READS, field, rule, set};
+use crate::decide::rules::http::tests::{ONLY_READS, field, in_header, rule, set};
 use crate::decide::rules::redis::tests::act;
 use crate::decide::rules::redis::{
     CommandKey, ConnectionTokens, KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules, RedisScratch,
     RedisTokenCarrier,
 };
 use crate::decide::rules::{
-    AnyRule, ClientIdentity, FenceIndex, FenceSummary, FormerRules, HostPattern, HttpRule, HttpRuleInput,
-    HttpRules, HttpVerdict, NameShape, PathStrictness, RenameEffect, RuleAction, RuleList, RuleMode,
-    RuleScratch, RuleTerms, ShapePart, TokenPattern, TokenSource, UnmatchedPolicy, ValuePattern,
-    covered_rules,
+    AnyRule, ClientIdentity, FenceIndex, FenceSummary, HostPattern, HttpRule, HttpRuleInput, HttpRules,
+    NameShape, PathStrictness, RenameEffect, RequestContent, RuleAction, RuleList, RuleMode, RuleScratch,
+    RuleTerms, ShapePart, TokenPattern, UnmatchedPolicy, ValuePattern, covered_rules,
 };
 
 struct Rng(u64);
@@ -60,7 +59,7 @@ fn http_rule(rng: &mut Rng) -> HttpRule {
     let mut rule = rule(&path, &rng.word("one|one|one|two"));
     rule.terms.fold_case = rng.below(3) == 0;
     rule.methods = (rng.below(4) == 0).then(|| ["DELETE".into()].into());
-    rule.fences[0].token = TokenSource::header(&rng.word("T|T|T|T|T|U"));
+    rule.fences[0].token = in_header(&rng.word("T|T|T|T|T|U"));
     let hosts = rng.words(2, "a.test|B.test.|*.test|*.a.test|a.test:81|[::1]");
     rule.conditions.hosts = hosts
         .iter()
@@ -106,11 +105,10 @@ fn ask(rules: &HttpRules, seed: u64) -> (Option<usize>, String) {
         fields: &fields,
         from: ClientIdentity::at([127, 0, 0, 1].into()),
     };
-    match rules.judge(&request, &mut RuleScratch::default()) {
-        HttpVerdict::Pass { rule, .. } => (rule.map(|rule| rule.index), "pass".into()),
-        HttpVerdict::Fenced { rule, .. } => (Some(rule.index), "fenced".into()),
-        HttpVerdict::Refused(denial) => (denial.rule.map(|rule| rule.index), denial.detail.into()),
-    }
+    let mut scratch = RuleScratch::default();
+    let rule = rules.extract(&request, RequestContent::Unread, &mut scratch).rule;
+    let verdict = format!("{:?} {:?}", scratch.claims.verdict(), scratch.claims.objection());
+    (rule.map(|rule| rule.index), verdict)
 }
 
 #[test]
@@ -256,7 +254,7 @@ fn redis_rules(seed: u64) -> RedisRules {
     RedisRules {
         rules: (0..60).map(rule).collect(),
         unmatched: ONLY_READS,
-        former: FormerRules::default(),
+        ..RedisRules::default()
     }
 }
 
@@ -309,7 +307,8 @@ fn database_rules(seed: u64) -> DatabaseRules {
     let pattern = TokenPattern::parse(r"\.(\d+)").ok();
     let rule = |index: usize| DatabaseRule {
         terms: terms(index, rng),
-        database: rng.word("a|A|ab|a*|*b|a*b|ß|ss|c|*"),
+        databases: [rng.word("a|A|ab|a*|*b|a*b|ß|ss|c|*")].into(),
+        harmless_statements: Vec::new(),
         user: rng.word("a|A|ab|a*|*b|É|c|*"),
         read_only_without_token: false,
         fences: [DatabaseFence {
@@ -327,7 +326,7 @@ fn database_rules(seed: u64) -> DatabaseRules {
     DatabaseRules {
         rules: (0..40).map(rule).collect(),
         unmatched: UnmatchedPolicy::Deny,
-        former: FormerRules::default(),
+        ..DatabaseRules::default()
     }
 }
 
@@ -357,7 +356,7 @@ fn rules_for_other_users_meet_if_only_one_strips_the_token() {
         .iter_mut()
         .zip([("app", true), ("app.7", false), ("other", true)])
     {
-        rule.database = "*".into();
+        rule.databases = ["*".into()].into();
         rule.user = user.into();
         rule.fences[0].strip = strip;
     }
@@ -382,6 +381,8 @@ fn fences_and_names_find_the_same_namesake() {
             mode: RuleMode::Enforce,
             shape: NameShape::new(&words.concat(), parts),
             format: TokenFormat::Integer,
+            max_step: None,
+            forget_after: None,
             fold_case: rng.below(3) == 0,
         }
     };

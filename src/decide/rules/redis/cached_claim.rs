@@ -26,7 +26,7 @@ impl RedisRules {
         let (_, labels) = input.identity.with_labels(fence.slot);
         let holds = claims.verdict() == Verdict::Compare
             && self.former.is_empty()
-            && ClientLocks::of(labels, &self.former.guards).has_no_choice();
+            && ClientLocks::of(labels, &self.listener.guards).has_no_choice();
         holds.then_some(CachedClaim(claim.named("")))
     }
 

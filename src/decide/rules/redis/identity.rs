@@ -319,7 +319,7 @@ impl RedisRules {
         text: &[u8],
         mut labels: TokenLabels,
     ) -> Result<TokenChange, TokenTextError> {
-        ClientLocks::of(&labels, &self.former.guards)
+        ClientLocks::of(&labels, &self.listener.guards)
             .check()
             .map_err(TokenTextError::Locks)?;
         labels.holder = labels
@@ -344,7 +344,7 @@ impl RedisRules {
 
     fn read_text(&self, text: CarrierText) -> Result<TokenChange, TokenTextError> {
         let carrier = text.carrier;
-        let locks = ClientLocks::of(text.labels(), &self.former.guards);
+        let locks = ClientLocks::of(text.labels(), &self.listener.guards);
         let mut found = Vec::new();
         for fence in self.samples().flat_map(|rule| &rule.fences) {
             found.resize(found.len().max(fence.slot + 1), PresentedToken::Nothing);

@@ -4,13 +4,13 @@
 
 use super::identity::{ConnectionTokens, PresentedToken};
 use super::keys::KeyCaptures;
-use super::scratch::{RedisClaim, RedisScratch, RedisVerdict};
+use super::scratch::RedisScratch;
 use super::{RedisRule, RedisRules};
-use crate::base::{Reason, TokenFormat, TokenLabels};
+use crate::base::{Reason, TokenLabels};
 use crate::decide::rules::index::{IndexField, IndexValue};
 use crate::decide::rules::raw_token::malformed;
 use crate::decide::rules::verdict::{ExtractedClaim, ObjectionKind, RuleObjection};
-use crate::decide::rules::{AnyRule, ClientIdentity, ClientLocks, RuleAction};
+use crate::decide::rules::{ClientIdentity, ClientLocks, RuleAction};
 
 /// The parts of a command that rules read, beside its keys.
 #[derive(Clone, Copy, Debug)]
@@ -46,17 +46,6 @@ const KEYS_WITHHELD: &str = "the store doesn't say which keys the command writes
                              check its arguments, and give the gate's user +command";
 
 impl RedisRules {
-    /// Finds the rules, the resources and the tokens of a command with these keys.
-    pub fn judge<'k>(
-        &self,
-        input: &RedisRuleInput<'_>,
-        keys: impl Iterator<Item = CommandKey<'k>> + Clone,
-        scratch: &mut RedisScratch,
-    ) -> RedisVerdict {
-        self.extract(input, keys, scratch);
-        scratch.publish()
-    }
-
     /// Puts the claims of a command with these keys into the scratch.
     #[inline]
     pub(crate) fn extract<'k>(
@@ -73,7 +62,7 @@ impl RedisRules {
         if !self.former.is_empty() {
             self.add_former_names(input, keys, scratch);
         }
-        if self.former.only_observes {
+        if self.listener.only_observes {
             scratch.claims.waive();
         }
     }
@@ -85,9 +74,8 @@ impl RedisRules {
         let matching = self.rule_without_keys(input, &mut scratch.captured);
         let mut earlier = (self.rules.iter())
             .take_while(|rule| matching.is_none_or(|matching| rule.index < matching.index));
-        let protects = |rule: &RedisRule| {
-            rule.matches_command(input.name) && self.former.would_enforce(rule) && !rule.passes()
-        };
+        let protects =
+            |rule: &RedisRule| rule.matches_command(input.name) && self.listener.would_enforce(rule);
         let is_meant = matching.is_some_and(|matching| matching.undeclared_keys);
         if input.write && !is_meant && earlier.any(protects) {
             let write = true;
@@ -97,7 +85,7 @@ impl RedisRules {
                 None,
             ));
         }
-        if self.former.only_observes {
+        if self.listener.only_observes {
             scratch.claims.waive();
         }
     }
@@ -150,8 +138,8 @@ impl RedisRules {
             };
             value.map_or(IndexValue::Absent, |value| IndexValue::Value(value.into()))
         };
-        self.former.shortcuts.first(&self.rules, value_of, |rule| {
-            let applies = key.write || rule.action == RuleAction::Fence;
+        self.shortcuts.first(&self.rules, value_of, |rule| {
+            let applies = key.write || rule.action != RuleAction::Deny;
             (applies && rule.matches_key(input.name, key.name, captured)).then_some(rule)
         })
     }
@@ -183,7 +171,7 @@ impl RedisRules {
     pub(crate) fn ignores_keys_of(&self, command: &str) -> bool {
         let first = self.rules.iter().find(|rule| rule.matches_command(command));
         self.former.is_empty()
-            && first.is_some_and(|rule| rule.matches_by_name() && rule.action == RuleAction::Fence)
+            && first.is_some_and(|rule| rule.matches_by_name() && rule.action != RuleAction::Deny)
     }
 
     /// Whether a rule without a key pattern lists this command, and fences or denies it.
@@ -203,12 +191,6 @@ impl RedisRules {
             None => "the command writes without naming a key, and no rule matches the command's name",
         };
         scratch.claims.record_unmatched(self.unmatched, true, detail);
-    }
-
-    /// How the tokens of a claim are written.
-    #[must_use]
-    pub fn format_of(&self, claim: &RedisClaim<'_>) -> TokenFormat {
-        self.rules[claim.rule].fences[claim.fence].format
     }
 }
 
@@ -281,7 +263,7 @@ impl RedisRule {
                     PresentedToken::Nothing => Ok(None),
                     PresentedToken::Malformed(_) => Err(malformed(fence.format)),
                 },
-                locks: &ClientLocks::of(labels, &rules.former.guards),
+                locks: &ClientLocks::of(labels, &rules.listener.guards),
                 write: key.write,
                 from: &input.from,
             };

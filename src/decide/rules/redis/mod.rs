@@ -24,28 +24,33 @@ pub use self::identity::{ConnectionTokens, NoTokenError, PresentedToken, RedisTo
 pub use self::judge::{CommandKey, RedisRuleInput};
 pub use self::keys::{KeyPattern, KeyTemplate};
 pub(crate) use self::scope::{FencePosition, MisplacedTokenError, NEEDS_FENCE};
-pub use self::scratch::{RedisClaim, RedisDenial, RedisScratch, RedisVerdict};
+pub use self::scratch::RedisScratch;
 pub use self::table::{
     BeginSearch, CommandFlags, CommandSpec, CommandTable, FindKeys, KeyAccess, KeyLookup, KeySpec,
     SingleKeyCommand,
 };
 use super::overlap::{self, RulesComparison};
+use super::shortcuts::RuleShortcuts;
 pub use super::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 use super::{
-    AnyRule, FenceRename, FenceSummary, FormerRules, RenameEffect, RuleAction, RuleConstraints, RuleList,
-    RuleTerms, TokenPattern, UnmatchedPolicies, changes_locks, includes_all,
+    AnyRule, FenceRename, FenceSummary, FormerRules, ListenerTerms, LockMappings, RenameEffect, RuleAction,
+    RuleConstraints, RuleList, RuleTerms, TokenPattern, UnmatchedPolicies, changes_locks, includes_all,
 };
 use crate::base::TokenFormat;
 
 /// The rules of one Redis listener.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RedisRules {
     /// The rules, in order. The first rule that matches a key applies to it.
     pub rules: Box<[RedisRule]>,
     /// What happens to keys and commands that no rule matches.
     pub unmatched: UnmatchedPolicies,
+    /// The settings that the listeners of all protocols give their rules.
+    pub listener: ListenerTerms,
     /// The rules of earlier configurations that named resources differently.
     pub former: FormerRules<RedisRules>,
+    /// Set by [`RedisRules::with_shortcuts`].
+    pub shortcuts: RuleShortcuts,
 }
 
 impl RedisRules {
@@ -58,10 +63,10 @@ impl RedisRules {
             let next = slots.len();
             fence.slot = *slots.entry((pattern, fence.format)).or_insert(next);
         }
-        self.former.shortcuts.make(&self.rules, |rule| {
+        self.shortcuts.make(&self.rules, |rule| {
             let slots: Vec<usize> = rule.fences.iter().map(|fence| fence.slot).collect();
             let is_keyless = rule.keys.is_none() || rule.undeclared_keys;
-            let scope = (self.former.scope(rule), rule.enforces());
+            let scope = (rule.scope, rule.action, rule.mode);
             (slots, scope, is_keyless.then_some(rule.index))
         });
         self
@@ -70,17 +75,17 @@ impl RedisRules {
     /// A subset of the rules. It has every rule that can match a write without keys, and at least one rule for each
     /// [`RedisFence::slot`] and each `scope`.
     fn samples(&self) -> impl Iterator<Item = &RedisRule> {
-        self.former.shortcuts.samples(&self.rules)
+        self.shortcuts.samples(&self.rules)
     }
 
     fn compare(&self, before: &Self) -> RulesComparison {
         let lists = [self, before].map(|list| {
             (
                 &list.rules[..],
-                list.former.effective_policy(list.unmatched.writes),
+                list.listener.effective_policy(list.unmatched.writes),
             )
         });
-        self.former.shortcuts.compare(&before.former.shortcuts, lists)
+        self.shortcuts.compare(&before.shortcuts, lists)
     }
 }
 
@@ -89,8 +94,8 @@ impl RuleList for RedisRules {
         self.rules.iter().map(|rule| &rule.terms)
     }
 
-    fn has_fences(&self) -> bool {
-        self.rules.iter().any(|rule| rule.enforces() && !rule.passes())
+    fn guards(&self) -> &LockMappings {
+        &self.listener.guards
     }
 
     fn former(&self) -> &FormerRules<RedisRules> {
@@ -159,12 +164,8 @@ impl AnyRule for RedisRule {
     fn covers(&self, later: &RedisRule) -> bool {
         let commands = includes_all(self.commands.as_deref(), later.commands.as_deref());
         // Reads skip a rule that denies, so such a rule can't cover one that fences.
-        let reads = self.action == RuleAction::Fence || later.action == RuleAction::Deny;
+        let reads = self.action != RuleAction::Deny || later.action == RuleAction::Deny;
         commands && reads && self.covers_keys(later)
-    }
-
-    fn passes(&self) -> bool {
-        self.fences.is_empty() && self.action == RuleAction::Fence
     }
 
     fn may_meet(&self, other: &RedisRule) -> bool {

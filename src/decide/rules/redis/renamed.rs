@@ -61,7 +61,7 @@ impl RedisRules {
                 PresentedToken::Nothing | PresentedToken::Malformed(_) => None,
             };
             let mut name = String::new();
-            let locks = ClientLocks::of(labels, &self.former.guards);
+            let locks = ClientLocks::of(labels, &self.listener.guards);
             if locks.has_list() {
                 // The client has sent the tokens of several locks. The earlier name gets the current name's token.
                 successor

@@ -85,14 +85,13 @@ impl RedisRules {
 
     /// Whether a rule that compares tokens has this scope.
     pub(crate) fn has_scope(&self, scope: TokenScope) -> bool {
-        self.rules_with_fences()
-            .any(|rule| self.former.scope(rule) == scope)
+        self.rules_with_fences().any(|rule| rule.scope == scope)
     }
 
     /// Whether a client may present a token outside a transaction. A rule with `scope: transaction` that only
     /// observes must not break the clients that still do so.
     pub(crate) fn accepts_connection_tokens(&self) -> bool {
-        let takes = |rule: &RedisRule| self.former.scope(rule) == TokenScope::Session || !rule.enforces();
+        let takes = |rule: &RedisRule| rule.scope == TokenScope::Session || !rule.enforces();
         self.rules_with_fences().any(takes) || self.rules_with_fences().next().is_none()
     }
 
@@ -109,8 +108,7 @@ impl RedisRules {
     pub(super) fn narrows_scope(&self, before: &RedisRules) -> bool {
         fn names(rules: &RedisRules) -> HashSet<&str> {
             let all = rules.rules.iter();
-            let narrow =
-                all.filter(|rule| rule.enforces() && rules.former.scope(rule) == TokenScope::Transaction);
+            let narrow = all.filter(|rule| rule.enforces() && rule.scope == TokenScope::Transaction);
             narrow.map(|rule| &*rule.name).collect()
         }
         self.has_scope(TokenScope::Transaction)
@@ -121,7 +119,7 @@ impl RedisRules {
     /// Whether the rule ignores these tokens: it has `scope: transaction`, and they came outside a transaction.
     #[inline]
     pub(super) fn ignores_tokens(&self, rule: &RedisRule, identity: &ConnectionTokens) -> bool {
-        self.former.scope(rule) == TokenScope::Transaction && !identity.is_of_transaction()
+        rule.scope == TokenScope::Transaction && !identity.is_of_transaction()
     }
 }
 

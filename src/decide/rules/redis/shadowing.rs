@@ -46,8 +46,8 @@ impl RedisRule {
         for command in commands.chain(self.commands.is_none().then_some(None)) {
             let mut takers = wider.clone().filter(|first| first.applies_to_command(command));
             shadow.add(takers.clone().next()?);
-            let fences = |rule: &RedisRule| rule.action == RuleAction::Fence;
-            shadow.leaves_reads |= fences(self) && !takers.any(fences);
+            let takes_reads = |rule: &RedisRule| rule.action != RuleAction::Deny;
+            shadow.leaves_reads |= takes_reads(self) && !takers.any(takes_reads);
         }
         Some(shadow)
     }

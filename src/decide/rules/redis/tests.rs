@@ -3,6 +3,7 @@
 use super::*;
 use crate::base::{Reason, Token};
 use crate::decide::rules::http::tests::ONLY_READS;
+use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::{ClientIdentity, MissingTokenPolicy, RuleMode};
 
 fn pattern(text: &str) -> KeyPattern {
@@ -41,9 +42,9 @@ fn rules(rules: Vec<RedisRule>) -> RedisRules {
         rule
     });
     RedisRules {
-        former: FormerRules::default(),
         rules: rules.collect(),
         unmatched: ONLY_READS,
+        ..RedisRules::default()
     }
 }
 
@@ -68,7 +69,7 @@ fn judged(
     name: &str,
     keys: &[(&str, bool)],
     token: Option<&str>,
-) -> (RedisVerdict, Vec<String>) {
+) -> (Verdict, Vec<String>) {
     let mut identity = ConnectionTokens::default();
     if let Some(token) = token {
         identity.apply(
@@ -84,15 +85,19 @@ fn judged(
         name: name.as_bytes(),
         write: *write,
     });
-    let verdict = rules.judge(&input, keys, &mut scratch);
-    let names = scratch.claims().map(|claim| claim.resource.to_owned()).collect();
-    (verdict, names)
+    rules.extract(&input, keys, &mut scratch);
+    let names = scratch
+        .claims
+        .all()
+        .map(|claim| claim.resource.to_owned())
+        .collect();
+    (scratch.claims.verdict(), names)
 }
 
-fn reason(verdict: RedisVerdict) -> Option<Reason> {
+fn reason(verdict: Verdict) -> Option<Reason> {
     match verdict {
-        RedisVerdict::Refused(denial) => Some(denial.reason),
-        RedisVerdict::Pass | RedisVerdict::Fenced => None,
+        Verdict::Refuse(objection) => Some(objection.reason()),
+        Verdict::Pass | Verdict::Observe | Verdict::Compare => None,
     }
 }
 
@@ -113,7 +118,7 @@ fn a_capture_takes_everything_up_to_the_next_colon() {
         match name {
             Some(name) => assert_eq!(
                 (verdict, &*names),
-                (RedisVerdict::Fenced, &[name.to_owned()][..]),
+                (Verdict::Compare, &[name.to_owned()][..]),
                 "{key}"
             ),
             None => assert_eq!(reason(verdict), Some(Reason::UnmatchedWrite), "{key}"),
@@ -134,15 +139,15 @@ fn a_command_is_refused_if_no_rule_takes_a_key_that_it_writes() {
     let (verdict, _) = judged(&orders, "mset", &[("orders:1", true), ("x", true)], Some("3"));
     assert_eq!(reason(verdict), Some(Reason::UnmatchedWrite));
     let (verdict, names) = judged(&orders, "copy", &[("x", false), ("orders:1", true)], Some("3"));
-    assert_eq!((verdict, names.len()), (RedisVerdict::Fenced, 1));
+    assert_eq!((verdict, names.len()), (Verdict::Compare, 1));
     let (verdict, names) = judged(&orders, "get", &[("orders:1", false)], None);
     assert_eq!(
         (verdict, names.len()),
-        (RedisVerdict::Pass, 0),
+        (Verdict::Pass, 0),
         "a read without a token"
     );
     let (verdict, names) = judged(&orders, "get", &[("orders:1", false)], Some("3"));
-    assert_eq!((verdict, names.len()), (RedisVerdict::Fenced, 1));
+    assert_eq!((verdict, names.len()), (Verdict::Compare, 1));
 }
 
 #[test]
@@ -153,7 +158,7 @@ fn a_resource_named_twice_counts_once() {
     names.sort();
     assert_eq!(
         (verdict, names.join(" ")),
-        (RedisVerdict::Fenced, "orders/1 orders/2".into())
+        (Verdict::Compare, "orders/1 orders/2".into())
     );
 }
 
@@ -169,7 +174,7 @@ fn writes_without_a_token_pass_if_the_rule_allows_it() {
     let (verdict, names) = judged(&with(MissingTokenPolicy::Pass), "set", &[("k", true)], None);
     assert_eq!(
         (verdict, names.len()),
-        (RedisVerdict::Fenced, 1),
+        (Verdict::Compare, 1),
         "older than every token"
     );
 }
@@ -188,7 +193,7 @@ fn a_write_without_keys_needs_a_rule_for_its_name() {
         ("eval", false),
     ] {
         let (verdict, _) = judged(&set, name, &[], Some("3"));
-        assert_eq!(verdict == RedisVerdict::Fenced, ok, "{name}");
+        assert_eq!(verdict == Verdict::Compare, ok, "{name}");
     }
     let scripts = RedisRule {
         undeclared_keys: true,
@@ -223,9 +228,9 @@ fn an_observing_rule_refuses_nothing_and_has_claims_of_its_own() {
     observing.terms.mode = RuleMode::Observe;
     let set = rules(vec![observing, rule(Some("b*"), "b")]);
     let (verdict, _) = judged(&set, "set", &[("a", true)], None);
-    assert_eq!(verdict, RedisVerdict::Pass);
+    assert_eq!(verdict, Verdict::Observe);
     let (verdict, names) = judged(&set, "mset", &[("a", true), ("b", true)], Some("1"));
-    assert_eq!((verdict, names.len()), (RedisVerdict::Fenced, 2));
+    assert_eq!((verdict, names.len()), (Verdict::Compare, 2));
 }
 
 #[test]
@@ -470,8 +475,9 @@ fn if_two_rules_name_a_resource_the_smaller_step_counts() {
         let input = act("mset", true, &identity);
         let keys = [&b"a:1"[..], b"b:1"].map(|name| CommandKey { name, write: true });
         let mut scratch = RedisScratch::default();
-        rules.judge(&input, keys.into_iter(), &mut scratch);
-        let claim = scratch.only_claim().unwrap();
+        rules.extract(&input, keys.into_iter(), &mut scratch);
+        assert_eq!(scratch.claims.all().len(), 1);
+        let claim = scratch.claims.get(0).unwrap();
         let fence = &rules.rules[claim.rule].fences[claim.fence];
         assert_eq!(fence.max_step, Some(5), "{steps:?}");
     }

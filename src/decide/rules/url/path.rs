@@ -29,9 +29,10 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 /// Which paths are accepted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum PathStrictness {
     /// Only paths that every backend reads in the same way.
+    #[default]
     Strict,
     /// Also paths with empty segments or encoded slashes, if no rule looks at these. If no rule has a path, every path
     /// is accepted.

@@ -12,7 +12,7 @@ use crate::decide::rules::redis::{
     RedisTokenCarrier,
 };
 use crate::decide::rules::{
-    ClientAllowlist, FormerRules, LockMappings, LockNames, MissingTokenPolicy, ReadPolicy, RuleAction,
+    ClientAllowlist, ListenerTerms, LockMappings, LockNames, MissingTokenPolicy, ReadPolicy, RuleAction,
     RuleMode, RuleTerms, TokenPattern, UnmatchedPolicies, UnmatchedPolicy, take_over,
 };
 
@@ -105,7 +105,11 @@ fn rules(rng: &mut Rng, resources: &[&str]) -> RedisRules {
             reads: rng.seldom(4, UnmatchedPolicy::Deny, UnmatchedPolicy::Pass),
             writes: rng.seldom(4, UnmatchedPolicy::Deny, UnmatchedPolicy::Pass),
         },
-        former: FormerRules::with_guards(Arc::clone(&GUARDS)),
+        listener: ListenerTerms {
+            guards: Arc::clone(&GUARDS),
+            only_observes: false,
+        },
+        ..RedisRules::default()
     }
 }
 
@@ -182,7 +186,10 @@ fn the_order_of_the_claims_never_changes_the_verdict() {
         let rng = &mut Rng(seed);
         let rules = rules(rng, &["r/{id}", "r/{id}", "s/{id}", "all"]);
         if seed % 3 == 0 {
-            take_over(&rules, &self::rules(rng, &["old/{id}", "r/{id}", "all"]).into());
+            take_over(
+                &rules,
+                [&Arc::new(self::rules(rng, &["old/{id}", "r/{id}", "all"]))],
+            );
         }
         for _ in 0..20 {
             let name = rng.pick(&NAMES);

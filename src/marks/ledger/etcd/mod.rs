@@ -35,6 +35,7 @@ mod term;
 mod values;
 mod version;
 
+use crate::config::ActiveMode;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -65,7 +66,7 @@ pub(crate) use self::term::ValidityWatchdog;
 pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_ALL, FORMAT_FLOORS};
 use super::{
-    AuditEntry, CommitCallback, FloorChange, Floors, Ledger, LedgerError, MarkChange, MarksId, MetadataStore,
+    AuditEntry, CommitCallback, FloorChange, Floors, Ledger, LedgerError, MarkChange, MetadataStore,
     NamedMarks, RaiseRecord, RaiseRecorder, RaisedBy, RecoveryRecord, RunMarker, SessionRecorder,
     UsageTracking,
 };
@@ -144,25 +145,14 @@ impl EtcdAgent {
     ///
     /// # Errors
     /// [`EtcdOpenError`] if the settings can't be used.
-    pub fn start(
-        settings: EtcdLedgerSettings,
-        on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
-        events: UnboundedSender<OwnershipEvent>,
-    ) -> Result<EtcdAgent, EtcdOpenError> {
-        EtcdAgent::start_in_mode(false, None, settings, on_commit, events)
-    }
-
-    /// Like [`EtcdAgent::start`], for either mode. With `are_all_active`, this gate serves only after [`EtcdAgent::declare`].
-    /// With `marks_id`, it writes nothing to a prefix that lacks this id.
-    pub(crate) fn start_in_mode(
-        are_all_active: bool,
-        marks_id: Option<MarksId>,
+    pub(crate) fn start(
         settings: EtcdLedgerSettings,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
         events: UnboundedSender<OwnershipEvent>,
     ) -> Result<EtcdAgent, EtcdOpenError> {
         settings.check()?;
-        let group_state = are_all_active.then(Arc::default);
+        let group_state = (settings.active == ActiveMode::All).then(Arc::default);
+        let marks_id = settings.marks_id.clone();
         let standby_reason = Arc::default();
         let cluster = Arc::new(EtcdCluster::new(settings));
         let status = Arc::<Mutex<OwnershipStatus>>::default();

@@ -7,8 +7,9 @@ use super::EtcdOpenError;
 use crate::base::backoff::Backoff;
 use crate::clients::etcd;
 use crate::clients::tls::ServiceTls;
+use crate::config::ActiveMode;
 use crate::config::{EtcdTls, PasswordSource, read_secret};
-use crate::marks::ledger::SettleAfter;
+use crate::marks::ledger::{MarksId, SettleAfter};
 use crate::net::{ClientTlsFiles, TlsFileError};
 
 /// The settings of an [`super::EtcdAgent`].
@@ -18,6 +19,10 @@ pub struct EtcdLedgerSettings {
     pub endpoints: Vec<String>,
     /// The prefix of all keys, with a slash at its end. Only gates that are to share their marks may share it.
     pub prefix: String,
+    /// With `All`, the gate serves only after [`super::EtcdAgent::declare`].
+    pub active: ActiveMode,
+    /// The agent writes nothing to a prefix that lacks this id.
+    pub marks_id: Option<MarksId>,
     /// The lease of the gate that may admit writes, in whole seconds. etcd may make it longer.
     pub owner_ttl: Duration,
     /// The user to log in as.

@@ -14,9 +14,7 @@ use super::error::{FileOpenError, MarksFileError};
 use super::folder::LockedFolder;
 use super::journal::JournalEdit;
 use super::record::HeadRecord;
-use crate::marks::ledger::{
-    FloorChange, Floors, LedgerContents, LedgerSnapshot, Mark, MarkChange, RunMarker,
-};
+use crate::marks::ledger::{FloorChange, Floors, LedgerContents, Mark, MarkChange, RunMarker};
 use crate::observe::ProgressLine;
 
 /// A ledger that is open for one transaction.
@@ -29,15 +27,11 @@ pub struct OfflineLedger {
 impl OfflineLedger {
     /// Verifies and reads the ledger in the folder `path`. Its files and its marker stay as they are, even if
     /// the process is killed meanwhile.
+    /// It also returns the number of the file's format.
     ///
     /// # Errors
     /// [`FileOpenError`]: there is no ledger, a gate uses it, or it can't be trusted.
-    pub fn look(path: &Path) -> Result<LedgerContents, FileOpenError> {
-        OfflineLedger::read_snapshot(path).map(|(snapshot, _)| snapshot.contents)
-    }
-
-    /// Like [`OfflineLedger::look`], but also returns the floors and the file's format number.
-    pub(crate) fn read_snapshot(path: &Path) -> Result<(LedgerSnapshot, u32), FileOpenError> {
+    pub(crate) fn read(path: &Path) -> Result<(LedgerContents, u32), FileOpenError> {
         let (file, _lock) = LockedFolder::lock_shared(path)?;
         MarksFile::open_read_only(&file)
             .and_then(|disk| contents(|on_mark| MarksDatabase::open_read_only(disk, on_mark)))
@@ -59,12 +53,7 @@ impl OfflineLedger {
     ///
     /// # Errors
     /// [`FileOpenError`]: a gate uses the ledger, or it can't be trusted.
-    pub fn open(path: &Path) -> Result<(OfflineLedger, LedgerContents), FileOpenError> {
-        OfflineLedger::open_with_snapshot(path).map(|(store, snapshot)| (store, snapshot.contents))
-    }
-
-    /// Like [`OfflineLedger::open`], but also returns the floors.
-    pub(crate) fn open_with_snapshot(path: &Path) -> Result<(OfflineLedger, LedgerSnapshot), FileOpenError> {
+    pub(crate) fn open(path: &Path) -> Result<(OfflineLedger, LedgerContents), FileOpenError> {
         let mut folder = LockedFolder::lock(path)?;
         let file = folder.marks();
         create_if_new(&folder)?;
@@ -79,15 +68,11 @@ impl OfflineLedger {
 
     /// Makes all changes and the marker durable in one transaction: after a crash, either all of them are
     /// there or none.
+    /// The same transaction raises the floors to `floors`.
     ///
     /// # Errors
     /// [`FileOpenError`]: it is not known whether the changes are durable.
-    pub fn change(self, changes: &[MarkChange], marker: RunMarker) -> Result<(), FileOpenError> {
-        self.change_all(changes, &Floors::default(), marker)
-    }
-
-    /// Like [`OfflineLedger::change`], but the same transaction also raises the floors to `floors`.
-    pub(crate) fn change_all(
+    pub(crate) fn change(
         self,
         changes: &[MarkChange],
         floors: &Floors,
@@ -121,7 +106,7 @@ impl OfflineLedger {
 /// Reads the whole database that `open` opens.
 fn contents(
     open: impl FnOnce(&mut dyn FnMut(&str, Mark)) -> Result<(MarksDatabase, HeadRecord), MarksFileError>,
-) -> Result<(LedgerSnapshot, MarksDatabase, HeadRecord), MarksFileError> {
+) -> Result<(LedgerContents, MarksDatabase, HeadRecord), MarksFileError> {
     let progress = ProgressLine::start("checking and reading the marks", None);
     let mut marks = BTreeMap::new();
     let (store, head) = open(&mut |name, mark| {
@@ -131,7 +116,15 @@ fn contents(
     let mut resets = store.audit_trail(usize::MAX)?;
     resets.reverse();
     let found = store.last_run_marker(&head)?;
-    let contents = LedgerContents { marks, resets, found };
     let floors = store.floors(&head)?;
-    Ok((LedgerSnapshot { contents, floors }, store, head))
+    Ok((
+        LedgerContents {
+            marks,
+            resets,
+            found,
+            floors,
+        },
+        store,
+        head,
+    ))
 }

@@ -25,7 +25,7 @@ fn open(folder: &Path) -> (FileLedger, Arc<AtomicUsize>) {
     let commits = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&commits);
     let on_commit = Arc::new(move |_| _ = counted.fetch_add(1, Ordering::Relaxed));
-    let (ledger, _) = FileLedger::open_as(true, folder, SETTLE, on_commit, &mut |_, _| ()).unwrap();
+    let (ledger, _) = FileLedger::open(folder, SETTLE, on_commit, &mut |_, _| ()).unwrap();
     (ledger, commits)
 }
 
@@ -186,7 +186,7 @@ fn after_a_run_that_kept_no_record_all_wait_and_the_sessions_still_count() {
         assert!(store.commit(&head_of(head), [].iter(), None, edit).is_ok());
     };
     type Meddling<'c> = &'c dyn Fn(&Path);
-    let others: [(&str, Meddling<'_>); 6] = [
+    let others: [(&str, Meddling<'_>); 5] = [
         ("a commit of an older version", &|folder| {
             commit(
                 folder,
@@ -220,15 +220,12 @@ fn after_a_run_that_kept_no_record_all_wait_and_the_sessions_still_count() {
                 &edit,
             );
         }),
-        ("a program without a keeper", &|folder| {
-            FileLedger::open(folder, SETTLE, Arc::new(|_| ()), &mut |_, _| ()).unwrap();
-        }),
         ("an import", &|folder| {
             let (offline, contents) = OfflineLedger::open(folder).unwrap();
             let clean = false;
             let settle_after = SETTLE;
             assert_eq!(contents.found, RunMarker { clean, settle_after });
-            offline.change(&[raise("b")], contents.found).unwrap();
+            offline.change(&[raise("b")], &contents.floors, contents.found).unwrap();
         }),
         ("a lost lock file", &|folder| {
             std::fs::remove_file(folder.join("lock")).unwrap()

@@ -95,7 +95,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
             if payload.count(framed) > bytes_max {
                 return Err(ReceiveBodyError::OverLimit(BodyLimit::Size));
             }
-            share.grow_to(framed.len(), self.gate.listener.added.max_buffered_body_bytes)?;
+            share.grow_to(framed.len(), self.gate.listener.memory.max_buffered_body_bytes)?;
             if self.side.is_whole() {
                 return Ok(share.finish()?);
             }
@@ -163,7 +163,7 @@ impl BodyLimit {
 fn bytes_max(gate: &HttpGate) -> usize {
     match gate.settings.keys.s3 {
         Some(_) => delete_objects::BODY_BYTES_MAX,
-        None => gate.listener.added.max_body_bytes,
+        None => gate.settings.keys.limits.max_body_bytes,
     }
 }
 

@@ -124,13 +124,13 @@ impl<S: ClientSide> RequestHandler<'_, S> {
         facts: RequestFacts,
         rule: Option<&HttpRule>,
     ) -> AfterRequest {
-        let claims = self.space.scratch.claims();
+        let claims = self.space.scratch.claims.all();
         let names: Vec<String> = claims.map(|claim| encoded(claim.resource)).collect();
         let mut fields = Vec::new();
         if !names.is_empty() {
             fields.push(("Fencegate-Resource", names.join(", ")));
         }
-        if rule.map_or(self.gate.listener.mode(), |rule| rule.mode) == RuleMode::Observe {
+        if rule.map_or(self.gate.listener.mode, |rule| rule.mode) == RuleMode::Observe {
             fields.push(("Fencegate-Mode", "observe".to_owned()));
         }
         self.answer_with(fields, facts).await

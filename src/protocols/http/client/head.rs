@@ -6,7 +6,7 @@
 
 use super::body::AwaitedBody;
 use super::refusal::{HeadRejection, RefusedRequest};
-use super::{ConnectedPeer, RequestHandler, RequestPlan, RequestWorkspace, claim, warn};
+use super::{HttpPeer, RequestHandler, RequestPlan, RequestWorkspace, claim, warn};
 use crate::base::{ByteBuf, Reason};
 use crate::config::EXCLUDED_CLIENT;
 use crate::decide::rules::{HttpRule, HttpRuleInput, RequestContent};
@@ -56,7 +56,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
 /// A request whose head is parsed, but not judged yet. The head's bytes live for `'h`.
 pub(super) struct IncomingRequest<'a, 'r, 'h> {
     pub(super) gate: &'a HttpGate,
-    pub(super) peer: &'h ConnectedPeer,
+    pub(super) peer: &'h HttpPeer,
     pub(super) head: &'r RequestHead<'h, 'h>,
     /// The request as the rules see it. A HEAD with `Fencegate-Claim: METHOD` is judged as if it had that method.
     pub(super) request: HttpRuleInput<'h>,
@@ -72,7 +72,7 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
     #[inline(always)] // otherwise each request copies the result
     pub(super) fn new(
         gate: &'a HttpGate,
-        peer: &'h ConnectedPeer,
+        peer: &'h HttpPeer,
         head: &'r RequestHead<'h, 'h>,
         head_len: usize,
     ) -> Self {
@@ -100,9 +100,9 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
     fn record_in(&self, space: &mut RequestWorkspace) {
         space.log_info.record(self.head.method, self.path);
         space.log_info.record_stated(self.head);
-        let may_write = self.facts.write || self.gate.listener.added.allows_override;
+        let may_write = self.facts.write || self.gate.settings.rules.allows_override;
         if may_write || self.gate.settings.site().is_some() {
-            space.origin.record(self.head, self.peer.secure);
+            space.origin.record(self.head, self.peer.has_tls);
         }
         space.path.clear();
         if self.gate.settings.keys.errors == ErrorFormat::S3 {
@@ -174,7 +174,7 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
         if self.facts.claims && self.facts.framing.is_empty() {
             return RequestContent::InQuery;
         }
-        let bytes_max = self.gate.listener.added.max_body_bytes;
+        let bytes_max = self.gate.settings.keys.limits.max_body_bytes;
         match side.body_at_hand(self.facts.framing) {
             Some(bytes) if bytes.len() <= bytes_max => {
                 RequestContent::Whole(room.insert(LazyBody::new(bytes, self.head.fields, bytes_max)))
@@ -235,8 +235,8 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
     fn write_head(&self, outbox: &mut ByteBuf, buffer_max: usize) -> Result<(), HttpRefusal> {
         let settings = &self.gate.settings;
         let forwarded = ForwardedFields {
-            client_ip: &self.peer.ip,
-            proto: if self.peer.secure { "https" } else { "http" },
+            client_ip: &self.peer.forwarded_for,
+            proto: if self.peer.has_tls { "https" } else { "http" },
             via: self.peer.version,
         };
         let forwarded = settings.keys.forwarded.then_some(&forwarded);

@@ -140,7 +140,11 @@ impl<'a> IncomingRequest<'a, '_, '_> {
     ) -> Result<RequestPlan<'a>, RefusedRequest<'a>> {
         let settings = &self.gate.settings;
         if settings.keys.s3.is_none() {
-            let body = LazyBody::new(bytes, self.head.fields, self.gate.listener.added.max_body_bytes);
+            let body = LazyBody::new(
+                bytes,
+                self.head.fields,
+                self.gate.settings.keys.limits.max_body_bytes,
+            );
             let content = RequestContent::Whole(&body);
             return self.judge(
                 &settings.extract(&self.request, content, scratch),

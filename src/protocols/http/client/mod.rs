@@ -30,13 +30,12 @@ mod refusal;
 mod traffic;
 mod warn;
 
-use std::net::IpAddr;
 use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use self::body::AwaitedBody;
-pub(crate) use self::peer::ConnectedPeer;
+pub(crate) use self::peer::HttpPeer;
 use super::credentials::SignedChunks;
 use super::gate_response::HttpRefusal;
 use super::log_info::RequestLogInfo;
@@ -44,7 +43,7 @@ use super::redirect::RequestOrigin;
 use super::request::RequestFacts;
 use super::side::{AfterRequest, ClientSide};
 use super::{HttpCore, HttpGate};
-use crate::base::{ByteBuf, ClientCert};
+use crate::base::ByteBuf;
 use crate::decide::rules::{self, HttpRule, RuleScratch};
 use crate::gate::upstream::UpstreamConn;
 use crate::gate::{HeldToken, TrackedSession};
@@ -57,7 +56,7 @@ use crate::wire::http1::RequestHead;
 pub struct RequestHandler<'a, S> {
     pub gate: &'a Arc<HttpGate>,
     pub core: &'a HttpCore,
-    pub peer: &'a ConnectedPeer,
+    pub peer: &'a HttpPeer,
     pub side: &'a mut S,
     pub space: &'a mut RequestWorkspace,
 }
@@ -124,21 +123,6 @@ impl<S: ClientSide> RequestHandler<'_, S> {
             None => Ok(()),
         }
     }
-}
-
-/// The client of the current request on a connection.
-#[derive(Clone, Debug)]
-pub struct HttpPeer {
-    /// The address. Behind a trusted proxy, it is the one that the proxy names. An IPv4 address is never written as IPv6.
-    pub address: IpAddr,
-    /// What the gate appends to `X-Forwarded-For`. Without a proxy, it is the address as text.
-    pub ip: String,
-    /// Whether TLS protects the connection.
-    pub secure: bool,
-    /// The version of HTTP that the client speaks, for `Via`.
-    pub version: &'static str,
-    /// The names in its verified certificate; `None` if the client showed no certificate.
-    pub cert: Option<Arc<ClientCert>>,
 }
 
 /// Buffers and state that a client's requests reuse, one request after the other.

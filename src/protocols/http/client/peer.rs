@@ -7,37 +7,44 @@
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
-use std::ops::Deref;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tokio::net::TcpStream;
 
-use super::HttpPeer;
-use crate::base::IdleFlag;
+use crate::base::{ClientCert, IdleFlag};
 use crate::net::NetStream;
 use crate::protocols::http::HttpGate;
 use crate::wire::forwarded_for::{self, UNKNOWN_CLIENT};
 use crate::wire::http1::{HeaderStorage, RequestHead, parse_request_with};
 
-/// A [`HttpPeer`] with the addresses of its connection. `HttpPeer` is public API, so it can't get these fields itself.
+/// The client of the current request, and the addresses of its connection.
 #[derive(Clone, Debug)]
-pub(crate) struct ConnectedPeer {
-    peer: HttpPeer,
+pub(crate) struct HttpPeer {
+    /// The address. Behind a trusted proxy, it is the one that the proxy names. An IPv4 address is never written as IPv6.
+    pub(crate) address: IpAddr,
+    /// What the gate appends to `X-Forwarded-For`. Without a proxy, it is the address as text.
+    pub(crate) forwarded_for: String,
+    /// Whether TLS protects the connection.
+    pub(crate) has_tls: bool,
+    /// The version of HTTP that the client speaks, for `Via`.
+    pub(crate) version: &'static str,
+    /// The names in its verified certificate; `None` if the client showed no certificate.
+    pub(crate) cert: Option<Arc<ClientCert>>,
     pub(crate) host: IpAddr,
     source: IpAddr,
     /// The host is in `trusted_proxies`. A reload that changes this key ends the connection.
     pub(crate) is_proxied: bool,
 }
 
-impl ConnectedPeer {
+impl HttpPeer {
     /// Reads what comes before the first request: a PROXY header, and TLS's handshake. `None` if that fails.
     pub(crate) async fn accept(
         gate: &HttpGate,
         socket: TcpStream,
         address: SocketAddr,
         idle: &IdleFlag,
-    ) -> Option<(NetStream, ConnectedPeer)> {
+    ) -> Option<(NetStream, HttpPeer)> {
         let limits = &gate.settings.keys.limits;
         let timeout = limits.header_timeout;
         let proxies = &gate.listener.access.proxies;
@@ -58,22 +65,19 @@ impl ConnectedPeer {
         };
         let peer = HttpPeer {
             address: source,
-            ip: host.to_string(),
-            secure: stream.secured().is_some(),
+            forwarded_for: host.to_string(),
+            has_tls: stream.secured().is_some(),
             version: "1.1",
             cert: stream.peer_names().map(Arc::new),
-        };
-        let connected = ConnectedPeer {
-            peer,
             host,
             source,
             is_proxied,
         };
-        Some((stream, connected))
+        Some((stream, peer))
     }
 
-    pub(crate) fn into_http2(mut self) -> ConnectedPeer {
-        self.peer.version = "2.0";
+    pub(crate) fn into_http2(mut self) -> HttpPeer {
+        self.version = "2.0";
         self
     }
 
@@ -83,11 +87,11 @@ impl ConnectedPeer {
     /// The head is parsed here and again later. That way, requests without a proxy have no extra cost.
     #[inline(never)]
     pub(crate) fn find_client(&mut self, gate: &HttpGate, head: &[u8]) {
-        self.peer.address = self.source;
+        self.address = self.source;
         let mut storage = HeaderStorage::new();
         // A malformed head is refused later.
         if let Ok(head) = parse_request_with(head, &mut storage, gate.settings.violation_policy()) {
-            self.peer.address = gate.listener.access.proxies.client(self.source, head.fields);
+            self.address = gate.listener.access.proxies.client(self.source, head.fields);
             self.write_hops(&head);
         }
     }
@@ -97,24 +101,16 @@ impl ConnectedPeer {
         let mut hops = SmallVec::<IpAddr, 3>::new();
         if head.connection_names(forwarded_for::FIELD) {
             // `Connection` names this field, so the gate drops the request's own `X-Forwarded-For` lines.
-            hops.extend([self.peer.address, self.source]);
+            hops.extend([self.address, self.source]);
         } else if forwarded_for::nearest_first(head.fields).next() != Some(self.source) {
             hops.push(self.source);
         }
         hops.push(self.host);
         hops.dedup();
-        self.peer.ip.clear();
+        self.forwarded_for.clear();
         for hop in hops {
-            let comma = if self.peer.ip.is_empty() { "" } else { ", " };
-            let _never_fails = write!(self.peer.ip, "{comma}{hop}");
+            let comma = if self.forwarded_for.is_empty() { "" } else { ", " };
+            let _never_fails = write!(self.forwarded_for, "{comma}{hop}");
         }
-    }
-}
-
-impl Deref for ConnectedPeer {
-    type Target = HttpPeer;
-
-    fn deref(&self) -> &HttpPeer {
-        &self.peer
     }
 }

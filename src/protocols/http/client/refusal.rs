@@ -157,7 +157,8 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
             .refusal
             .resource
             .filter(|_| rejection.refusal.reason == Reason::StaleToken);
-        if let Some(lock) = stale.and_then(|resource| gate.settings.rules.former.guards.name_of(&resource)) {
+        if let Some(lock) = stale.and_then(|resource| gate.settings.rules.listener.guards.name_of(&resource))
+        {
             reply.fields.push(("Fencegate-Lock", encoded(&lock)));
         }
         let facts_for_hold = facts.filter(|facts| facts.fencing.is_some());

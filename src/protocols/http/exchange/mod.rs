@@ -443,12 +443,15 @@ pub(crate) fn lose(
     names: &RuleScratch,
     rule: Option<&HttpRule>,
 ) {
-    flight
-        .settles_after(gate.settle_after())
-        .lose_known(&LostResponse {
-            reason,
-            listener: &gate.listener.name,
-            rule: rule.map(|rule| &*rule.name),
-            resource: &|index| names.claim(index).map(|claim| (claim.resource, claim.format)),
-        });
+    flight.settles_after(gate.settle_after()).lose(&LostResponse {
+        reason,
+        listener: &gate.listener.name,
+        rule: rule.map(|rule| &*rule.name),
+        resource: &|index| {
+            names
+                .claims
+                .get(index)
+                .map(|claim| (claim.resource, claim.format))
+        },
+    });
 }

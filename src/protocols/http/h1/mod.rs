@@ -12,7 +12,7 @@ use std::sync::Arc;
 use self::head::NextHead;
 use self::side::Http1Side;
 use super::Http;
-use super::client::{ConnectedPeer, RequestHandler, RequestWorkspace};
+use super::client::{HttpPeer, RequestHandler, RequestWorkspace};
 use super::side::AfterRequest;
 use crate::base::{ByteBuf, IdleFlag};
 use crate::gate::{CurrentGate, GateOnCore};
@@ -33,7 +33,7 @@ pub async fn serve(
     current_gate: &CurrentGate<Http>,
     serving: Arc<GateOnCore<Http>>,
     stream: NetStream,
-    peer: &mut ConnectedPeer,
+    peer: &mut HttpPeer,
     idle: &IdleFlag,
 ) -> Option<(NetStream, ByteBuf)> {
     let mut connection = Http1Connection {
@@ -93,7 +93,7 @@ pub async fn serve(
 
 impl Http1Connection<'_> {
     /// Finds the client of this request. A proxy can send the requests of many clients on one connection.
-    fn find_client(&mut self, peer: &mut ConnectedPeer, head: &NextHead) {
+    fn find_client(&mut self, peer: &mut HttpPeer, head: &NextHead) {
         let head = match head {
             NextHead::Complete(len) => &self.side.inbox.filled()[..*len],
             NextHead::Ended | NextHead::Refused(_) | NextHead::SpeaksHttp2 => &[],

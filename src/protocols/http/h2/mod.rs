@@ -35,7 +35,7 @@ use self::queue::QueuedData;
 use self::side::Http2Side;
 use self::socket::CoalescingSocket;
 use self::streams::{StreamFuture, StreamFutures};
-use super::client::{ConnectedPeer, RequestHandler};
+use super::client::{HttpPeer, RequestHandler};
 use super::gate_response::HttpRefusal;
 use super::side::AfterRequest;
 use super::{Http, HttpGate};
@@ -62,12 +62,7 @@ const GOAWAY_GRACE: Duration = Duration::from_secs(5);
 type H2ServerConnection = h2::server::Connection<CoalescingSocket, QueuedData>;
 
 /// Serves a connection until it ends. `inbox` holds the bytes that have come.
-pub async fn serve(
-    current_gate: CurrentGate<Http>,
-    stream: NetStream,
-    inbox: ByteBuf,
-    peer: Arc<ConnectedPeer>,
-) {
+pub async fn serve(current_gate: CurrentGate<Http>, stream: NetStream, inbox: ByteBuf, peer: Arc<HttpPeer>) {
     let gate = Arc::clone(&current_gate.get().gate);
     let limits = &gate.settings.keys.limits;
     // Larger than `max_header_bytes`, so that a client that sends a little too much gets a response that says
@@ -123,7 +118,7 @@ struct Http2Connection {
     /// The gate (the listener under one version of the configuration) of the latest request. Its timeouts apply to the
     /// connection.
     gate: Arc<HttpGate>,
-    peer: Arc<ConnectedPeer>,
+    peer: Arc<HttpPeer>,
     socket: CoalescingSocket,
     budget: Arc<ConnectionBudget>,
     windows: FlowWindows,
@@ -347,7 +342,7 @@ impl Http2Connection {
 /// Serves one stream to its end. Returns whether its client has reset it.
 async fn serve_stream(
     serving: Arc<GateOnCore<Http>>,
-    mut peer: Arc<ConnectedPeer>,
+    mut peer: Arc<HttpPeer>,
     budget: Arc<ConnectionBudget>,
     request: Request<RecvStream>,
     respond: SendResponse<QueuedData>,

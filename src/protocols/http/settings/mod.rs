@@ -1,8 +1,8 @@
 //! The configuration of an HTTP listener. This file declares its top-level keys, checks that they fit together, and
 //! builds the [`HttpSettings`] that the gate runs with. Users read the doc comments inside `section!` as help texts.
 
-mod added;
 mod captures;
+mod conflicts;
 mod rule;
 mod s3;
 mod scalars;
@@ -12,7 +12,6 @@ mod warnings;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::added::{BodyLimitKeys, SpellingKeys};
 pub use self::rule::HttpRuleKeys;
 use self::s3::S3StoreKeys;
 use self::scalars::{HttpMethodName, HttpStatusCode, SiteName};
@@ -21,13 +20,12 @@ use super::gate_response::HttpRefusal;
 use super::site::VirtualHost;
 use crate::base::Secret;
 use crate::config::{
-    CheckedListener, Choice, ConfigReader, Count, DrainDelays, Flag, HeadSize, HttpUrl, Linted, List,
-    ListOfRules, ListenerKeys, MaybeEmpty, Optional, Positive, RandomFile, UnmatchedKeys,
-    UpstreamCredentials, UpstreamKeys, WithPlace, build_rules_with,
+    BodySize, CheckedListener, Choice, ConfigReader, Count, DrainDelays, Flag, HeadSize, HttpUrl, Linted,
+    List, ListOfRules, ListenerKeys, MaybeEmpty, Optional, Positive, RandomFile, UnmatchedKeys,
+    UpstreamCredentials, UpstreamKeys, WithPlace, build_rules,
 };
 use crate::decide::rules::{
-    AnyRule, FormerRules, HttpRule, HttpRuleInput, HttpRules, PathStrictness, RequestContent, RuleMode,
-    RuleScratch, S3Extraction,
+    HttpRule, HttpRuleInput, HttpRules, PathStrictness, RequestContent, RuleMode, RuleScratch, S3Extraction,
 };
 use crate::{section, words};
 
@@ -101,7 +99,7 @@ impl HttpSettings {
     /// Whether the listener has `mode: observe`.
     #[inline]
     pub(super) fn only_observes(&self) -> bool {
-        self.rules.former.only_observes
+        self.rules.listener.only_observes
     }
 
     /// The mode of the request's rule, if a redirect of this request has to lead back to the gate.
@@ -128,7 +126,7 @@ impl HttpSettings {
 
 section! {
     /// A listener that speaks HTTP/1.1 and HTTP/2.
-    pub struct HttpKeys = "a listener" + SpellingKeys {
+    pub struct HttpKeys = "a listener" {
         ..listener: ListenerKeys,
         /// The store that the requests go to.
         upstream: HttpUpstreamKeys,
@@ -142,6 +140,12 @@ section! {
         /// that no resource is named after. If no rule has a path or a host, and the listener has neither s3
         /// nor upstream.credentials, lenient accepts every path.
         paths: Choice<PathStrictness> = "strict",
+        /// keep is for a store that takes %2F for a character of its segment, as in a package's name. Resources keep
+        /// it as %2F. With refuse, the key paths decides.
+        encoded_slashes: Choice<EncodedSlashes> = "refuse",
+        /// allow takes a request that asks the store for another method, in a header field such as
+        /// X-HTTP-Method-Override or in _method. It is fenced under both methods.
+        method_override: Choice<MethodOverride> = "refuse",
         /// The methods that only read. Every other method is a write. A rule can have its own list.
         safe_methods: MaybeEmpty<WithPlace<Linted<HttpMethodName>>> = "[GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]",
         /// pass lets clients switch to another protocol, such as WebSocket. fencegate can't fence anything on
@@ -195,11 +199,13 @@ section! {
 
 section! {
     /// Limits for clients.
-    pub struct HttpLimits = "limits" + BodyLimitKeys {
+    pub struct HttpLimits = "limits" {
         /// How long the head of a request may take to arrive.
         header_timeout: Positive = "10s",
         /// How large the head of a request may be.
         max_header_bytes: HeadSize = "64KiB",
+        /// How large a body may be that a rule reads, also after gzip. Other bodies have no limit. Up to 1GiB.
+        max_body_bytes: BodySize = "1MiB",
         /// How long a client may pause between two requests, while it sends a body, and while it reads an
         /// answer. A reader may pause so long for each 512KiB that its connection has carried, up to ten times.
         idle_timeout: Positive = "60s",
@@ -244,7 +250,27 @@ pub enum RedirectPolicy {
     Pass,
 }
 
+/// How the store reads `%2F` in a path.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum EncodedSlashes {
+    /// That is not known, so the key `paths` decides.
+    Refuse,
+    /// As a character of its segment.
+    Keep,
+}
+
+/// Whether a request may ask the store for another method.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MethodOverride {
+    /// The gate refuses it.
+    Refuse,
+    /// The gate fences it under both methods.
+    Allow,
+}
+
 words! {
+    EncodedSlashes: "refuse" => EncodedSlashes::Refuse, "keep" => EncodedSlashes::Keep;
+    MethodOverride: "refuse" => MethodOverride::Refuse, "allow" => MethodOverride::Allow;
     RedirectPolicy: "refuse" => RedirectPolicy::Refuse, "pass" => RedirectPolicy::Pass;
     ErrorFormat: "problem" => ErrorFormat::Problem, "s3" => ErrorFormat::S3;
     PathStrictness: "strict" => PathStrictness::Strict, "lenient" => PathStrictness::Lenient;
@@ -272,7 +298,7 @@ pub fn check(reader: &mut ConfigReader, mut keys: HttpKeys) -> Option<CheckedLis
         CommitPointSetting::LastByte => Duration::ZERO,
     };
     let drain = DrainDelays { stall, settle_after };
-    let (mut rules, fences) = build_rules_with(reader, &keys.listener, drain, read, HttpRuleKeys::build);
+    let (mut rules, fences) = build_rules(reader, &keys.listener, drain, read, HttpRuleKeys::build);
     if let Some(credentials) = &backend.credentials {
         Arc::make_mut(&mut listener).role = credentials.current().role();
         if listener.role.is_none() || keys.listener.check_role_clients(reader, &backend.places) {
@@ -288,7 +314,7 @@ pub fn check(reader: &mut ConfigReader, mut keys: HttpKeys) -> Option<CheckedLis
     check_lock_down(reader, &keys);
     warn_of_rules(reader, &keys, &rules);
     rule::warn_of_narrow_rules(reader, (read, &rules), &keys.safe_methods, keys.unmatched.writes);
-    let options = added::check(reader, &keys, (read, &rules));
+    conflicts::check(reader, (&listener, &keys), (read, &rules));
     let safe_methods = keys.safe_methods.iter().map(|method| method.value.clone());
     Some(CheckedListener {
         listener,
@@ -301,9 +327,11 @@ pub fn check(reader: &mut ConfigReader, mut keys: HttpKeys) -> Option<CheckedLis
                     safe_methods: safe_methods.collect(),
                     paths: keys.paths,
                     unmatched: keys.unmatched,
-                    former: FormerRules::with_guards(reader.guards())
-                        .observing(reader.added.only_observes)
-                        .for_http(keys.s3.clone(), options),
+                    s3: keys.s3.clone(),
+                    keeps_slashes: keys.encoded_slashes == EncodedSlashes::Keep,
+                    allows_override: keys.method_override == MethodOverride::Allow,
+                    listener: reader.listener_terms(),
+                    ..HttpRules::default()
                 }
                 .with_shortcuts(),
             ),

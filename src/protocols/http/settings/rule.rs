@@ -3,19 +3,18 @@
 
 use super::captures::{CaptureMap, conditions};
 use super::scalars::{
-    CookieName, FormField, HostPatternText, HttpMethodName, JsonSelector, MatchedField, OptionalPathField,
+    CookieName, FormField, HostPatternText, HttpMethodName, JsonSelector, MatchedField, PathField,
     PathPatternText, QueryName, TextPattern, TokenField, XmlSelector,
 };
 use super::warnings::{FolderDenyLint, warning_about_denied, warning_about_header, warning_about_query};
 use crate::config::{
-    ActionOrPass, Choice, CommonRuleKeys, ConfigReader, Flag, FormatKeys, Linted, List, MaybeEmpty,
-    OneOrMore, Optional, Pairs, ParsedRule, PlacedValue, Text, TokenExpression, WithPlace, fences_of,
-    warn_of_hidden_rules, warn_of_shadows, warning_about_resource,
+    Choice, CommonRuleKeys, ConfigReader, Flag, FormatKeys, Linted, List, MaybeEmpty, OneOrMore, Optional,
+    Pairs, ParsedRule, PlacedValue, Text, TokenExpression, WithPlace, fences_of, warn_of_hidden_rules,
+    warn_of_shadows, warning_about_resource,
 };
 use crate::decide::rules::{
-    AnyRule, ExtraRuleTerms, HttpFence, HttpRule, HttpTokenCarrier, NamedCapture, PathFrom, PathPattern,
-    ReadPolicy, RequestConditions, ResourceTemplate, RuleAction, RuleTerms, TokenSource, UnmatchedPolicy,
-    ValuePattern,
+    BodyTerms, HttpFence, HttpRule, HttpTokenCarrier, NamedCapture, PathFrom, PathPattern, ReadPolicy,
+    RequestConditions, ResourceTemplate, RuleAction, RuleTerms, TokenSource, UnmatchedPolicy, ValuePattern,
 };
 use crate::section;
 
@@ -45,7 +44,7 @@ section! {
         fold_case: Flag = "false",
         /// fence compares tokens. deny refuses all writes that the rule takes. pass is for requests that need no
         /// fence, such as a login: they go through with or without a token, and no holder waits for them.
-        action: ActionOrPass = "fence",
+        action: Choice<RuleAction> = "fence",
     }
 }
 
@@ -90,7 +89,7 @@ section! {
     /// Where a second path is in the request. You must set exactly one of header and query.
     pub struct PathFromKeys = "path_from" {
         /// The header field that holds a path or a URL, such as Destination.
-        header: OptionalPathField => "Destination",
+        header: Optional<PathField> => "Destination",
         /// The query field that holds an absolute path.
         query: Optional<QueryName> => "destination",
         /// The start of the rule's path that the store leaves out in the query field. If left out, it is
@@ -178,13 +177,11 @@ fn check_duplicates<'n>(
 }
 
 impl PathFromKeys {
-    /// The text for [`HttpFence::path_from`].
-    fn build(self, reader: &mut ConfigReader, path: &PathPattern) -> Option<Box<str>> {
+    fn build(self, reader: &mut ConfigReader, path: &PathPattern) -> Option<PathFrom> {
         let places = &self.places;
         let name = self.places.name();
-        let header = Some(self.header).filter(|name| !name.is_empty());
-        let (at, message) = match (header, self.query) {
-            (Some(header), None) if self.prefix.is_none() => return Some(header),
+        let (at, message) = match (self.header, self.query) {
+            (Some(header), None) if self.prefix.is_none() => return Some(PathFrom::Header(header)),
             (Some(_), None) => (
                 places.key("prefix"),
                 format!("{name}: prefix is only for a path in the query; remove it"),
@@ -198,7 +195,12 @@ impl PathFromKeys {
                 format!("{name} lacks the key \"header\" or \"query\", which says where the path is"),
             ),
             (None, Some(query)) => match prefix_of(path.as_str(), self.prefix.as_deref()) {
-                Some(prefix) => return Some(format!("{prefix}?{query}").into()),
+                Some(prefix) => {
+                    return Some(PathFrom::Query {
+                        prefix: prefix.into(),
+                        name: query,
+                    });
+                }
                 None => (
                     places.at,
                     format!(
@@ -236,7 +238,7 @@ impl HttpFenceKeys {
             "resource",
             warning_about_resource(&self.resource, names),
         );
-        let resource = ResourceTemplate::parse_with(&self.resource, path, captures);
+        let resource = ResourceTemplate::parse(&self.resource, path, captures);
         let value = HttpFence {
             resource: reader.made(&self.places, "resource", resource)?,
             path_from: match self.path_from {
@@ -335,10 +337,10 @@ impl HttpRuleKeys {
             path_from: None,
         };
         let about = (&self.places, self.action);
-        let fences = match reader.passes(&self.places, &self.r#match.places, "methods") {
-            true => Vec::new(),
-            false => fences_of(reader, about, single, self.fences.take(), one)?,
-        };
+        let fences = fences_of(reader, about, single, self.fences.take(), one)?;
+        if self.action == RuleAction::Pass {
+            reader.check_passed_list(&self.places, &self.r#match.places, "methods");
+        }
         let path = self.r#match.path.clone().unwrap_or_else(PathPattern::any);
         self.check_captures(reader, &path, &fences);
         let captures = self.named_captures();
@@ -378,12 +380,11 @@ impl HttpRuleKeys {
         captures.map(|capture| capture.value.clone()).collect()
     }
 
-    fn added_terms(&self) -> Option<ExtraRuleTerms> {
+    fn body_terms(&self) -> BodyTerms {
         let matches = &self.r#match;
         let in_body = [&matches.json, &matches.xml, &matches.form];
         let conditions = in_body.into_iter().flat_map(|pairs| conditions(pairs.as_deref()));
-        let safe_methods = self.safe_methods.clone().map(Into::into);
-        ExtraRuleTerms::new(safe_methods, conditions.collect(), &self.named_captures())
+        BodyTerms::new(conditions.collect(), &self.named_captures())
     }
 
     pub(super) fn build(&self, fences: Box<[HttpFence]>, terms: RuleTerms) -> HttpRule {
@@ -396,11 +397,9 @@ impl HttpRuleKeys {
                 fold_case: self.fold_case,
                 ..terms
             },
-            path: matches
-                .path
-                .clone()
-                .unwrap_or_else(PathPattern::any)
-                .with_extra_terms(self.added_terms()),
+            path: matches.path.clone().unwrap_or_else(PathPattern::any),
+            safe_methods: self.safe_methods.clone().map(Into::into),
+            body: self.body_terms(),
             methods: methods.map(|methods| methods.iter().map(|method| method.value.clone()).collect()),
             conditions: RequestConditions {
                 hosts: matches.host.clone().unwrap_or_default().into(),
@@ -443,17 +442,24 @@ impl HttpRuleKeys {
     /// If `path_from` names a field, every write without that field is refused.
     fn warn_if_all_need_a_field(&self, reader: &mut ConfigReader, rule: &HttpRule) {
         let RequestConditions { headers, query, .. } = &rule.conditions;
-        let warning = |field| match PathFrom::of(field) {
+        let warning = |field: &PathFrom| match field {
             PathFrom::Header(field) => {
                 let is_condition = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(field));
-                (!is_condition).then_some((field, "list the methods that have it, as methods: [MOVE, COPY]"))
+                (!is_condition).then(|| {
+                    (
+                        field.clone(),
+                        "list the methods that have it, as methods: [MOVE, COPY]",
+                    )
+                })
             }
-            PathFrom::Query { name, .. } => query.is_empty().then_some((
-                name,
-                "match only the writes that have it, as query: { op: RENAME }",
-            )),
+            PathFrom::Query { name, .. } => query.is_empty().then(|| {
+                (
+                    name.clone(),
+                    "match only the writes that have it, as query: { op: RENAME }",
+                )
+            }),
         };
-        let mut fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
+        let mut fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_ref());
         if let Some((field, hint)) = fields.find_map(warning) {
             let message = format!(
                 "a fence has path_from: {field}, so every write without that field is refused, also a PUT; {hint}"

@@ -3,7 +3,7 @@
 
 use super::{ErrorFormat, HttpKeys};
 use crate::config::{AnyNumber, ConfigReader, ScalarForm};
-use crate::decide::rules::{AnyRule, HostPattern, HttpRule, PathStrictness, S3Domains};
+use crate::decide::rules::{HostPattern, HttpRule, PathStrictness, S3Domains};
 use crate::{scalars, section};
 
 section! {

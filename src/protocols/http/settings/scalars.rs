@@ -1,7 +1,7 @@
 //! Parsers for the single values in an HTTP listener's configuration: methods, statuses, names of header fields, and
 //! patterns. Each entry of `scalars!` gives a type, its description for error messages, and its parser.
 
-use crate::config::{ConfigItem, ConfigReader, ScalarForm, ValueKind, ValueShape, whole};
+use crate::config::{ScalarForm, whole};
 use crate::decide::rules::{HostPattern, PathPattern, ValuePattern, check_capture_name, is_field_name};
 use crate::scalars;
 use crate::wire::body::{BodyFormat, BodySelector};
@@ -39,26 +39,6 @@ scalars! {
     QueryName(Box<str>): "the name of a query field", "names of query fields", ScalarForm::Text, query_name;
     /// The name of a cookie.
     CookieName(Box<str>): "the name of a cookie", "names of cookies", ScalarForm::Text, cookie_name;
-}
-
-/// A [`PathField`] that is empty if it is left out. The key's field is public API, so it can't become an `Option`.
-#[derive(Debug)]
-pub struct OptionalPathField;
-
-impl ValueKind for OptionalPathField {
-    type Value = Box<str>;
-
-    fn shape() -> ValueShape {
-        PathField::shape()
-    }
-
-    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Box<str>> {
-        PathField::read(reader, item)
-    }
-
-    fn left_out() -> Option<Box<str>> {
-        Some(Box::default())
-    }
 }
 
 fn site_name(text: &str) -> Result<Box<str>, String> {

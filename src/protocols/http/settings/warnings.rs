@@ -116,7 +116,7 @@ impl<'r> FolderDenyLint<'r> {
     pub(super) fn of(rules: &'r [HttpRule], unmatched_writes: UnmatchedPolicy) -> Self {
         let paths = rules.iter().map(|rule| rule.path.as_str());
         let folders = paths.flat_map(|path| path.match_indices('/').map(move |(at, _)| &path[..at]));
-        let is_wide = |rule: &HttpRule| rule.action == RuleAction::Fence && rule.path.matches_any_depth();
+        let is_wide = |rule: &HttpRule| rule.action != RuleAction::Deny && rule.path.matches_any_depth();
         FolderDenyLint {
             folders_with_rules: folders.collect(),
             writes_can_pass_below: unmatched_writes == UnmatchedPolicy::Pass || rules.iter().any(is_wide),

@@ -20,7 +20,7 @@ pub(in crate::protocols::redis) struct RedisSessionId {
     redis: u32,
     /// The host and port that the gate has connected to. `None` for a Unix socket.
     server: Option<(String, u16)>,
-    /// The address that the host's name has led to. Gates before 0.8.0 ignore it, and ask by the name.
+    /// The address that the host's name has led to. Without it, the probe asks by the name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     address: Option<IpAddr>,
     pub(super) run_id: String,
@@ -28,8 +28,8 @@ pub(in crate::protocols::redis) struct RedisSessionId {
 }
 
 const VERSION: u32 = 1;
-/// The version for a session whose commands may go on after it is killed. Gates before 0.7.0 would take the kill as
-/// proof that its writes are over, so such a record gets a version that they can't read.
+/// The version for a session whose commands may go on after it is killed. The kill is then no proof that its
+/// writes are over.
 const VERSION_UNCOVERED: u32 = 2;
 
 impl RedisSessionId {

@@ -163,7 +163,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
             .holds_across_reloads(|settings| D::records_sessions(&settings.options));
         match session.filter(|_| has_proof) {
             Some(session) => flight.lose_in_session(session, &lost),
-            None => flight.lose_known(&lost),
+            None => flight.lose(&lost),
         }
     }
 }

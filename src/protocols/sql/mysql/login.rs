@@ -257,7 +257,7 @@ async fn use_if_it_exists(
 }
 
 /// Ends the password check with an empty password, for a client that only asks for a report but has not spoken first.
-/// `fencegate hold` before version 0.11 is such a client.
+/// That happens if its first byte arrives after the gate has looked for one.
 async fn end_password_check(
     packets: &mut PacketSequence,
     server: &mut UpstreamConn,

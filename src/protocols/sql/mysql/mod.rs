@@ -9,7 +9,6 @@ mod password;
 mod proof;
 mod role;
 mod transaction;
-mod upstream_keys;
 mod variables;
 
 use std::io;
@@ -18,11 +17,10 @@ use std::sync::Arc;
 use self::kill::{KillableSession, OwnMysqlUser};
 use self::packets::PacketSequence;
 use self::proof::{BorrowedMysqlConn, InboxStash};
-use self::upstream_keys::MysqlUpstreamKeys;
 use self::variables::ServerVariables;
 use crate::base::Reason;
 use crate::config::{
-    CheckedListener, ConfigReader, File, ListOfRules, ListenerKeys, Optional, ProofCoverage, Text,
+    CheckedListener, ConfigReader, File, List, ListOfRules, ListenerKeys, Optional, ProofCoverage, Text,
     UpstreamConfig,
 };
 use crate::decide::proof::{OrphanedSession, ProbeFinding};
@@ -63,7 +61,7 @@ section! {
     pub struct MysqlKeys = "a listener" {
         ..listener: ListenerKeys,
         /// The server.
-        upstream: MysqlUpstreamKeys,
+        upstream: MysqlServerKeys,
         /// The rules, in order. The first rule that matches a login takes the session. Only a listener with mode: observe
         /// may have none.
         rules: ListOfRules<SqlRuleKeys> => "[{ name: all, resource: \"mysql/{database}\", token: { connection_attribute: fencing_token } }]",
@@ -81,12 +79,14 @@ section! {
         username: Optional<Text> => "gate",
         /// The file with that user's password. fencegate reads it again when it changes.
         password_file: Optional<File> => "/run/secrets/mysql",
+        /// Storage engines through which no holder writes to another server, as the log names them. With others that
+        /// may reach one, a new holder waits for settle_after after a cancelled or lost statement.
+        proof_covers: Optional<List<Text>> => "[my_engine]",
     }
 }
 
 /// The settings that only MySQL has.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct MysqlDialectOptions {
     own_user: Option<OwnMysqlUser>,
     kill_rights: KillRights,
@@ -111,11 +111,11 @@ impl DatabaseDialect for Mysql {
             server,
             username,
             password_file,
+            proof_covers,
             ..
         } = keys.upstream;
         let password = server.own_password(reader, password_file.as_deref());
         let own_user = username.map(|user| OwnMysqlUser::new(user, password, &server));
-        let proof_covers = reader.added.proof_covers.clone();
         sql::check(
             reader,
             (&keys.listener, &server, &keys.session),
@@ -125,7 +125,7 @@ impl DatabaseDialect for Mysql {
                 own_user,
                 kill_rights: KillRights::default(),
                 proof: server.proof,
-                proof_covers,
+                proof_covers: proof_covers.unwrap_or_default(),
             },
         )
     }

@@ -9,7 +9,6 @@ mod proof;
 mod role;
 mod set;
 mod transaction;
-mod upstream_keys;
 
 use std::io;
 use std::ops::Deref;
@@ -19,10 +18,9 @@ use self::cancel::CancelKey;
 use self::proof::BorrowedPostgresConn;
 use self::set::SessionSettings;
 use self::transaction::PooledState;
-use self::upstream_keys::PostgresUpstreamKeys;
 use crate::base::Reason;
 use crate::config::{
-    CheckedListener, ConfigReader, File, Flag, ListOfRules, ListenerKeys, Optional, OwnPassword,
+    CheckedListener, ConfigReader, File, Flag, List, ListOfRules, ListenerKeys, Optional, OwnPassword,
     ProofCoverage, Text, UpstreamConfig,
 };
 use crate::decide::proof::{OrphanedSession, ProbeFinding};
@@ -53,7 +51,7 @@ section! {
     pub struct PostgresKeys = "a listener" {
         ..listener: ListenerKeys,
         /// The server.
-        upstream: PostgresUpstreamKeys,
+        upstream: PostgresServerKeys,
         /// The rules, in order. The first rule that matches a login takes the session. Only a listener with mode: observe
         /// may have none.
         rules: ListOfRules<SqlRuleKeys> => "[{ name: all, resource: \"pg/{database}\", token: { startup_option: fencegate.token } }]",
@@ -74,6 +72,12 @@ section! {
         username: Optional<Text> => "gate",
         /// The file with that user's password. fencegate reads it again when it changes.
         password_file: Optional<File> => "/run/secrets/postgres",
+        /// Foreign data wrappers and extensions through which no holder writes, as the log names them. With others
+        /// that reach another server, a new holder waits for settle_after after a cancelled or lost statement.
+        proof_covers: Optional<List<Text>> => "[my_fdw]",
+        /// With true, fencegate refuses a client whom the server lets in without a password. The server may trust the
+        /// gate's address or certificate, and not the client's.
+        require_password: Flag = "false",
     }
 }
 
@@ -95,8 +99,8 @@ impl PostgresServerKeys {
             keys: self.server,
             username: self.username,
             kill_rights: Arc::default(),
-            proof_covers: Vec::new(),
-            require_password: false,
+            proof_covers: self.proof_covers.unwrap_or_default(),
+            require_password: self.require_password,
         })
     }
 }

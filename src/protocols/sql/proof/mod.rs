@@ -310,6 +310,5 @@ const ELSEWHERE: NoProofReason =
     NoProofReason::Elsewhere("the old session was on another server, or the server has been restarted");
 const BROKE: &str = "the connection broke";
 const FORMAT: u32 = 1;
-/// The format for a session whose work may go on after it is killed. Gates before 0.7.0 would take the kill as proof,
-/// so such a record gets a format that they can't read.
+/// The format for a session whose work may go on after it is killed. The kill is then no proof.
 const FORMAT_UNCOVERED: u32 = 2;

@@ -85,7 +85,7 @@ impl StoreEnd {
             paced!(
                 warn,
                 listener = &*gate.listener.name,
-                resource = context.scratch.claim(0).map(|claim| claim.resource),
+                resource = context.scratch.claims.get(0).map(|claim| claim.resource),
                 "new holders wait for settle_after: {closed}"
             );
         }

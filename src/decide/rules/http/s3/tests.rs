@@ -6,7 +6,7 @@ use super::super::tests::{field, request, rule, set};
 use super::S3Domains;
 use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::{
-    FormerRules, HttpRule, HttpRules, LockMappings, LockNames, PathStrictness, RuleAction, RuleMode,
+    HttpRule, HttpRules, ListenerTerms, LockMappings, LockNames, PathStrictness, RuleAction, RuleMode,
     RuleScratch, UnmatchedPolicy, take_over,
 };
 
@@ -14,7 +14,10 @@ fn lenient(rules: Vec<HttpRule>) -> HttpRules {
     let guards = LockMappings::new([LockNames::parse("table/{t}", "tables/{t}").unwrap()]);
     HttpRules {
         paths: PathStrictness::Lenient,
-        former: FormerRules::with_guards(Arc::new(guards)),
+        listener: ListenerTerms {
+            guards: Arc::new(guards),
+            only_observes: false,
+        },
         ..set(rules)
     }
 }
@@ -357,7 +360,7 @@ fn each_key_of_a_delete_objects_is_a_delete() {
 #[test]
 fn after_a_reload_each_object_has_its_earlier_name_too() {
     let rules = tables();
-    take_over(&rules, &Arc::new(only("/lake/{table}/{*key}", "old/{table}")));
+    take_over(&rules, [&Arc::new(only("/lake/{table}/{*key}", "old/{table}"))]);
     let list = "POST /lake?delete\nFencing-Tokens: tables/t=1,tables/u=2";
     assert_eq!(
         judge(&rules, list, Some(&["t/a", "u/a"])),
@@ -365,6 +368,9 @@ fn after_a_reload_each_object_has_its_earlier_name_too() {
     );
     check(&rules, &[("GET /lake?prefix=t/", "read table/t=7, read old/t=7")]);
     let rules = tables();
-    take_over(&rules, &Arc::new(only("/lake/{table}/{day}/{*key}", "old/{day}")));
+    take_over(
+        &rules,
+        [&Arc::new(only("/lake/{table}/{day}/{*key}", "old/{day}"))],
+    );
     check(&rules, &[("GET /lake?prefix=t/", "read table/t=7")]);
 }

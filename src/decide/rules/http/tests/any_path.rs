@@ -66,7 +66,7 @@ fn odd_paths_are_refused_wherever_their_reading_could_matter() {
     let mut lending = without_path("all");
     lending.terms.lends_credentials = true;
     let renamed = lenient(vec![without_path("all")]);
-    take_over(&renamed, &Arc::new(set(vec![rule("/{a}/{*rest}", "{a}")])));
+    take_over(&renamed, [&Arc::new(set(vec![rule("/{a}/{*rest}", "{a}")]))]);
     for rules in [
         set(vec![without_path("all")]),
         lenient(vec![rule("/a/{*rest}", "all")]),

@@ -1,6 +1,6 @@
 //! Rules with conditions on host, header fields and query fields.
 
-use super::{RuleScratch, TOKEN, ask, ask_at, field, refusal_binds, request, rule, set, xorshift};
+use super::{TOKEN, ask, ask_at, field, refusal_binds, request, rule, set, xorshift};
 use crate::decide::rules::{
     AnyRule, HeadMatch, HostPattern, HttpRule, HttpRules, RequestConditions, RuleAction, RuleMode,
     UnmatchedPolicy, ValuePattern,
@@ -221,8 +221,11 @@ fn a_trace_names_the_first_condition_that_does_not_hold() {
         ("store.test", &both, "/y/x", HeadMatch::OtherPath),
     ] {
         let request = request("PUT", host, target, fields);
-        let trace = rules.trace(&request, &mut RuleScratch::default());
-        assert_eq!(trace[0].1, wanted, "{host} {target}");
+        assert_eq!(
+            super::head_matches(&rules, &request)[0],
+            wanted,
+            "{host} {target}"
+        );
     }
 }
 

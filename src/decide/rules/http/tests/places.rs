@@ -2,13 +2,13 @@
 
 use super::{ask, fence, rule, set};
 use crate::base::TokenFormat;
-use crate::decide::rules::{AnyRule, HttpRule, HttpRules, MissingTokenPolicy, UnmatchedPolicy};
+use crate::decide::rules::{AnyRule, HttpRule, HttpRules, MissingTokenPolicy, PathFrom, UnmatchedPolicy};
 
 /// A rule with two fences: one for the request's path, and one for the path in a header field.
 fn rename(pattern: &str, field: &str) -> HttpRule {
     let mut both = rule(pattern, "share/{share}");
     let mut there = both.fences[0].clone();
-    there.path_from = Some(field.into());
+    there.path_from = Some(PathFrom::Header(field.into()));
     both.fences = [both.fences[0].clone(), there].into();
     both
 }

@@ -168,9 +168,7 @@ pub(in crate::marks::ledger::etcd) async fn register(
     };
     cluster.history.lock().set_identity(&identity);
     if converts && prefix_state.marker.is_some() {
-        tracing::warn!(
-            "the prefix now has store.active: all; versions up to 0.4.0 refuse it until it is turned back"
-        );
+        tracing::info!("the prefix now has store.active: all");
     }
     let term = OwnerTerm::new(
         id.to_string(),

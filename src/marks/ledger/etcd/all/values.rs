@@ -134,7 +134,7 @@ pub(super) struct GateValue {
     /// The record stands for an earlier owner with `store.active: one`. That owner may have used every resource.
     #[serde(default)]
     pub uses_all: bool,
-    /// The gate was told to stop. It is only a hint for other gates that stop, and gates before 0.9.0 ignore it.
+    /// The gate was told to stop. It is only a hint for other gates that stop.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopping: bool,
 }

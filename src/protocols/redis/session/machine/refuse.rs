@@ -72,7 +72,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             return error;
         };
         let rules = self.config.rules;
-        let scope = error.rule.map(|rule| rules.former.scope(&rules.rules[rule]));
+        let scope = error.rule.map(|rule| rules.rules[rule].scope);
         if error.refusal.reason == Reason::MissingToken && scope == Some(TokenScope::Transaction) {
             error.refusal.detail = NEEDS_FENCE.into();
         }
@@ -130,7 +130,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// Refuses a command that no rule decides about. A listener that only observes logs the refusal, and goes on.
     pub(super) fn refuse_unless_observing(&mut self, error: RedisRefusal) -> Result<(), NotSent> {
-        if !self.config.rules.former.only_observes {
+        if !self.config.rules.listener.only_observes {
             return Err(error.into());
         }
         self.context.report(MachineEvent::Refused {

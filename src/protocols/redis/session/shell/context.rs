@@ -233,7 +233,7 @@ pub(super) fn lose(
     let flight = flight.settles_after(gate.settle_after());
     match session.filter(|_| gate.holds_across_reloads(|settings| settings.keys.upstream.proof)) {
         Some(session) => flight.lose_in_session(session, &lost),
-        None => flight.lose_known(&lost),
+        None => flight.lose(&lost),
     }
 }
 

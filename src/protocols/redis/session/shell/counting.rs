@@ -154,7 +154,7 @@ impl<'a> SessionEnv<'a> {
     #[inline]
     fn counts(&self, claims: &RequestClaims, write: bool) -> bool {
         self.gate.traffic.counts(claims)
-            && (write || claims.rule().is_some() || self.rules().former.only_observes)
+            && (write || claims.rule().is_some() || self.rules().listener.only_observes)
     }
 
     /// Counts a command that goes through, and that no rule would refuse.

@@ -18,7 +18,7 @@ use crate::protocols::redis::session::machine::{ClientPresence, InputMode, OWN_B
 
 impl RedisShell<'_> {
     fn budget(&self) -> usize {
-        self.env.gate.listener.added.max_pipeline_bytes
+        self.env.gate.listener.memory.max_pipeline_bytes
     }
 
     /// Borrows memory for more pending replies. Most of the budget stays free for backlogs, which can't do without it.

@@ -1,86 +1,30 @@
-//! Configuration keys of an HTTP listener that were added after its structs became public API. Those structs can't get
-//! new fields, so the keys are read here. This file also checks the rules that depend on these keys.
+//! Checks the rules of an HTTP listener against the listener's own keys: `s3`, the limits for bodies, and
+//! `safe_methods`.
 
-use super::HttpKeys;
 use super::rule::HttpRuleKeys;
-use crate::config::{BodySize, Choice, ConfigReader, ParsedRule};
-use crate::decide::rules::{HttpFence, HttpRule, HttpRuleOptions, UnmatchedPolicy, earlier_overlaps};
-use crate::{section, words};
-
-section! {
-    /// How a listener reads spellings on which stores differ.
-    pub(crate) struct SpellingKeys = "a listener" {
-        /// keep is for a store that takes %2F for a character of its segment, as in a package's name. Resources keep
-        /// it as %2F. With refuse, the key paths decides.
-        encoded_slashes: Choice<EncodedSlashes> = "refuse",
-        /// allow takes a request that asks the store for another method, in a header field such as
-        /// X-HTTP-Method-Override or in _method. It is fenced under both methods.
-        method_override: Choice<MethodOverride> = "refuse",
-    }
-}
-
-section! {
-    /// The limit for bodies.
-    pub(crate) struct BodyLimitKeys = "limits" {
-        /// How large a body may be that a rule reads, also after gzip. Other bodies have no limit. Up to 1GiB.
-        max_body_bytes: BodySize = "1MiB",
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum EncodedSlashes {
-    Refuse,
-    Keep,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum MethodOverride {
-    Refuse,
-    Allow,
-}
-
-words! {
-    EncodedSlashes: "refuse" => EncodedSlashes::Refuse, "keep" => EncodedSlashes::Keep;
-    MethodOverride: "refuse" => MethodOverride::Refuse, "allow" => MethodOverride::Allow;
-}
-
-impl SpellingKeys {
-    pub(super) fn add_to(self, reader: &mut ConfigReader) {
-        reader.added.keeps_slashes = self.encoded_slashes == EncodedSlashes::Keep;
-        reader.added.allows_override = self.method_override == MethodOverride::Allow;
-    }
-}
-
-impl BodyLimitKeys {
-    pub(super) fn add_to(self, reader: &mut ConfigReader) {
-        reader.added.max_body_bytes = self.max_body_bytes;
-    }
-}
+use super::{EncodedSlashes, HttpKeys, MethodOverride};
+use crate::config::{ConfigReader, ListenerConfig, ParsedRule};
+use crate::decide::rules::{HttpFence, HttpRule, UnmatchedPolicy, earlier_overlaps};
 
 type ReadHttpRule = ParsedRule<HttpRuleKeys, HttpFence>;
 
-/// Checks the added keys against the others.
 pub(super) fn check(
     reader: &mut ConfigReader,
-    keys: &HttpKeys,
+    (listener, keys): (&ListenerConfig, &HttpKeys),
     (read, rules): (&[ReadHttpRule], &[HttpRule]),
-) -> HttpRuleOptions {
-    let mut options = HttpRuleOptions::of(rules);
-    options.keeps_slashes = reader.added.keeps_slashes;
-    options.allows_override = reader.added.allows_override;
+) {
     if keys.s3.is_some() {
         refuse_keys_incompatible_with_s3(reader, keys, (read, rules));
     }
     if rules.iter().any(HttpRule::reads_body)
-        && reader.added.max_body_bytes > reader.added.max_buffered_body_bytes
+        && keys.limits.max_body_bytes > listener.memory.max_buffered_body_bytes
     {
         let message = "is more than the top-level key max_buffered_body_bytes, which all bodies share; raise that one too";
         reader.problem_at_key(&keys.limits.places, "max_body_bytes", message);
     }
-    if rules.iter().any(|rule| rule.own_safe_methods().is_some()) {
+    if rules.iter().any(|rule| rule.safe_methods.is_some()) {
         warn_of_rule_safe_methods(reader, keys, (read, rules));
     }
-    options
 }
 
 /// Reports keys that can't be used together with `s3`. The gate itself knows which objects an S3 request touches, and
@@ -93,8 +37,8 @@ fn refuse_keys_incompatible_with_s3(
     let message =
         "is not for a listener with the key s3, which finds the objects of each request itself; remove it";
     for (key, is_set) in [
-        ("encoded_slashes", reader.added.keeps_slashes),
-        ("method_override", reader.added.allows_override),
+        ("encoded_slashes", keys.encoded_slashes == EncodedSlashes::Keep),
+        ("method_override", keys.method_override == MethodOverride::Allow),
     ] {
         if is_set {
             reader.problem_at_key(&keys.places, key, message);
@@ -126,7 +70,7 @@ fn warn_of_rule_safe_methods(
         .iter()
         .zip(rules)
         .zip(earlier_overlaps(rules, EARLIER_RULES_MAX));
-    for ((read, rule), earlier) in all.filter(|((_, rule), _)| rule.own_safe_methods().is_some()) {
+    for ((read, rule), earlier) in all.filter(|((_, rule), _)| rule.safe_methods.is_some()) {
         let is_safe = |method| rule.is_safe(method, |_| true);
         let mut warn = |message: &str| reader.warn_at_key(&read.keys.places, "safe_methods", message);
         if !is_safe("GET") && reads_pass && read.keys.r#match.path.is_some() {
