@@ -18,7 +18,6 @@ const END: Duration = TICK.saturating_mul(8);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Mutant {
-    /// As with `version: 1`.
     NoTimer,
     SendsBeforeTheTimerIsSet,
     DisarmsAtTheStop,
