@@ -5,7 +5,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use fencegate::wire::http1::{
+use fencegate::internals::wire::http1::{
     BodyFraming, BodyPiece, BodyReader, ForwardedFields, HeaderStorage, HttpVersion, ResponseOptions,
     find_head_end, parse_request, parse_response, write_request_head, write_response_head,
 };

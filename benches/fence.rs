@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
-use fencegate::base::{Token, TokenFormat};
-use fencegate::decide::fence::{Claim, FenceTable, FenceTableBuilder, ResourceKey};
-use fencegate::decide::rules::MissingTokenPolicy;
-use fencegate::marks::keeper::{CurrentKeeper, FenceClaim, Keeper, LoadedMarks};
-use fencegate::marks::ledger::MetadataStore;
-use fencegate::marks::ledger::memory::MemoryLedger;
-use fencegate::observe::Metrics;
+use fencegate::internals::base::{Token, TokenFormat};
+use fencegate::internals::decide::fence::{Claim, FenceTable, FenceTableBuilder, ResourceKey};
+use fencegate::internals::decide::rules::MissingTokenPolicy;
+use fencegate::internals::marks::keeper::{CurrentKeeper, FenceClaim, Keeper, LoadedMarks};
+use fencegate::internals::marks::ledger::MetadataStore;
+use fencegate::internals::marks::ledger::memory::MemoryLedger;
+use fencegate::internals::observe::Metrics;
 
 const TOKEN: Token = Token(34);
 

@@ -6,9 +6,9 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use fencegate::base::{Token, TokenFormat};
-use fencegate::marks::ledger::file::FileLedger;
-use fencegate::marks::ledger::{Ledger, Mark, MarkChange};
+use fencegate::internals::base::{Token, TokenFormat};
+use fencegate::internals::marks::ledger::file::FileLedger;
+use fencegate::internals::marks::ledger::{Ledger, Mark, MarkChange};
 use tempfile::TempDir;
 
 /// Raises that are submitted together share a commit.

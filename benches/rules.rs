@@ -5,15 +5,15 @@ use std::hint::black_box;
 use std::io::Write;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use fencegate::decide::rules::verdict::Verdict;
-use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, RequestContent, RuleScratch};
-use fencegate::protocols;
-use fencegate::protocols::http::HttpSettings;
+use fencegate::internals::decide::rules::verdict::Verdict;
+use fencegate::internals::decide::rules::{ClientIdentity, HttpRuleInput, RequestContent, RuleScratch};
+use fencegate::internals::protocols;
+use fencegate::internals::protocols::http::HttpSettings;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use httparse::Header;
 
-use fencegate::wire::body::{BodyFormat, BodySelector, LazyBody};
+use fencegate::internals::wire::body::{BodyFormat, BodySelector, LazyBody};
 
 const CONFIG: &str = r#"
 store: { kind: memory }

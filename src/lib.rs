@@ -105,15 +105,17 @@ pub mod config;
 pub mod decide;
 mod endpoint;
 pub mod gate;
-pub mod hold;
-pub mod locks;
+mod hold;
+#[doc(hidden)]
+pub mod internals;
+mod locks;
 pub mod marks;
 #[cfg(fence_mistakes)]
-pub mod mistakes;
+mod mistakes;
 pub mod net;
 pub mod observe;
 pub mod protocols;
 mod report;
 pub mod server;
 mod setup;
-pub mod wire;
+mod wire;

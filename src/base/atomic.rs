@@ -13,4 +13,4 @@ pub use loom::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
 pub(crate) use std::thread::yield_now;
 
 #[cfg(fence_loom)]
-pub use loom::thread::yield_now;
+pub(crate) use loom::thread::yield_now;

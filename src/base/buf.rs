@@ -6,10 +6,10 @@
 use std::cell::RefCell;
 
 /// The initial size of a buffer. A buffer grows only if its connection needs more.
-pub const BUF_MIN: usize = 8 * 1024;
+pub(crate) const BUF_MIN: usize = 8 * 1024;
 /// The largest size of a buffer for a body. A smaller one makes long downloads slower. With a larger one, a
 /// client that reads nothing would take more than 256 KiB, the buffers of TLS included.
-pub const BUF_MAX: usize = 160 * 1024;
+pub(crate) const BUF_MAX: usize = 160 * 1024;
 
 thread_local! {
     /// Memory that the connections of one core share. So an idle connection holds none, and a busy one gets
@@ -43,24 +43,24 @@ impl ByteBuf {
 
     /// The number of bytes that are not consumed yet.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.data.len() - self.start
     }
 
     /// Whether all bytes are consumed.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Whether the memory has no room at its end.
     #[must_use]
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.data.len() == self.data.capacity()
     }
 
     /// Removes `n` bytes from the front.
-    pub fn consume(&mut self, n: usize) {
+    pub(crate) fn consume(&mut self, n: usize) {
         debug_assert!(n <= self.len());
         self.start += n;
         if self.start == self.data.len() {
@@ -91,7 +91,7 @@ impl ByteBuf {
     /// The vector to read into, and the free space at its end: at least a quarter of [`BUF_MIN`]. A full buffer
     /// doubles, up to `max` bytes.
     #[inline]
-    pub fn room(&mut self, max: usize) -> (&mut Vec<u8>, usize) {
+    pub(crate) fn room(&mut self, max: usize) -> (&mut Vec<u8>, usize) {
         if self.data.capacity() - self.data.len() < BUF_MIN / 4 {
             self.make_room(max);
         }
@@ -109,7 +109,7 @@ impl ByteBuf {
     }
 
     /// Doubles an empty buffer, up to `max` bytes. Call this after a read has filled the buffer completely.
-    pub fn grow_for_a_stream(&mut self, max: usize) {
+    pub(crate) fn grow_for_a_stream(&mut self, max: usize) {
         if self.is_empty() && self.data.capacity() < max {
             let wanted = (self.data.capacity() * 2).clamp(BUF_MIN, max);
             self.data = Vec::with_capacity(wanted);
@@ -119,19 +119,19 @@ impl ByteBuf {
 
     /// The size of the buffer's memory in bytes.
     #[must_use]
-    pub fn capacity(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         self.data.capacity()
     }
 
     /// Takes memory from this core's pool, if the buffer has no memory.
     #[inline]
-    pub fn take_spare(&mut self) {
+    pub(crate) fn take_spare(&mut self) {
         self.take_spare_up_to(BUF_MAX);
     }
 
     /// Like [`ByteBuf::take_spare`], but takes no memory that is larger than `max` bytes.
     #[inline]
-    pub fn take_spare_up_to(&mut self, max: usize) {
+    pub(crate) fn take_spare_up_to(&mut self, max: usize) {
         if self.capacity() == 0 {
             let room = BUFFER_POOL.with_borrow_mut(|spare| {
                 let latest = spare.iter().rposition(|room| room.capacity() <= max);
@@ -143,7 +143,7 @@ impl ByteBuf {
 
     /// Returns the memory of an empty buffer to this core's pool. A buffer that holds bytes keeps its memory.
     #[inline]
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         if self.capacity() > 0 && self.is_empty() {
             return_to_pool(self.take_room());
         }
@@ -152,7 +152,7 @@ impl ByteBuf {
     /// Like [`ByteBuf::release`], but a buffer that has grown to at most [`BUF_MAX`] keeps its memory. Its connection
     /// will probably need that size again, whereas the pool might give the memory to a connection that needs one byte.
     #[inline]
-    pub fn release_unless_grown(&mut self) {
+    pub(crate) fn release_unless_grown(&mut self) {
         if !(BUF_MIN + 1..=BUF_MAX).contains(&self.capacity()) {
             self.release();
         }
@@ -167,14 +167,14 @@ impl ByteBuf {
     }
 
     /// Takes the memory out of an empty buffer.
-    pub fn take_room(&mut self) -> Vec<u8> {
+    pub(crate) fn take_room(&mut self) -> Vec<u8> {
         debug_assert!(self.is_empty());
         self.start = 0;
         std::mem::take(&mut self.data)
     }
 
     /// Gives memory to a buffer that has none.
-    pub fn put_room(&mut self, room: Vec<u8>) {
+    pub(crate) fn put_room(&mut self, room: Vec<u8>) {
         debug_assert!(self.data.capacity() == 0 && room.is_empty());
         self.data = room;
         self.start = 0;

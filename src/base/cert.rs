@@ -4,9 +4,9 @@
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClientCert {
     /// The subject's common name; `None` where there is none, or more than one.
-    pub common_name: Option<String>,
+    pub(crate) common_name: Option<String>,
     /// The subject's alternative names that are DNS names.
-    pub dns_names: Vec<String>,
+    pub(crate) dns_names: Vec<String>,
     /// The subject's alternative names that are URIs, such as a SPIFFE ID.
-    pub uris: Vec<String>,
+    pub(crate) uris: Vec<String>,
 }

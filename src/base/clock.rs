@@ -34,7 +34,7 @@ impl Moment {
 
 /// Reads the monotonic clock as [`Moment`]s.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
+pub(crate) struct Clock {
     start: Instant,
 }
 
@@ -42,7 +42,7 @@ impl Clock {
     /// A clock whose zero is now.
     #[must_use]
     #[allow(clippy::new_without_default)]
-    pub fn new() -> Clock {
+    pub(crate) fn new() -> Clock {
         Clock {
             start: Instant::now(),
         }
@@ -50,13 +50,13 @@ impl Clock {
 
     /// The present moment.
     #[must_use]
-    pub fn now(&self) -> Moment {
+    pub(crate) fn now(&self) -> Moment {
         Moment(u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
     /// Converts a moment for functions that take an [`Instant`].
     #[must_use]
-    pub fn instant(&self, moment: Moment) -> Instant {
+    pub(crate) fn instant(&self, moment: Moment) -> Instant {
         self.start + Duration::from_nanos(moment.0)
     }
 
@@ -69,7 +69,7 @@ impl Clock {
 /// The present moment on `CLOCK_BOOTTIME`, which also runs while the machine is suspended. Leases need this clock,
 /// because the server lets them expire during a suspension too. Never compare it with the moments of a [`Clock`].
 #[must_use]
-pub fn boot_now() -> Moment {
+pub(crate) fn boot_now() -> Moment {
     let time = clock_gettime(ClockId::Boottime);
     let seconds = time.tv_sec.unsigned_abs();
     let nanos = time.tv_nsec.unsigned_abs();
@@ -79,7 +79,7 @@ pub fn boot_now() -> Moment {
 /// Milliseconds since 1970 on the wall clock. Use it for records that people read and for the time of a signature,
 /// but never for a lease.
 #[must_use]
-pub fn wall_ms() -> u64 {
+pub(crate) fn wall_ms() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(0))

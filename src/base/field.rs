@@ -7,7 +7,7 @@
 /// field. Such a backend ignores letter case, and each character that is neither a letter nor a digit becomes
 /// `_`.
 #[must_use]
-pub fn same_variable(a: &str, b: &str) -> bool {
+pub(crate) fn same_variable(a: &str, b: &str) -> bool {
     let plain = |byte: u8| match byte.to_ascii_lowercase() {
         byte if byte.is_ascii_alphanumeric() => byte,
         _ => b'_',
@@ -34,7 +34,7 @@ pub(crate) fn is_named<const N: usize>(name: &str, known: &[u8; N]) -> bool {
 
 /// The part of the request line that a field replaces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum OverrideKind {
+pub(crate) enum OverrideKind {
     /// The backend takes the field's method.
     Method,
     /// The backend takes the field's path.
@@ -43,7 +43,7 @@ pub enum OverrideKind {
 
 /// What a field with this name overrides, if anything.
 #[must_use]
-pub fn overridden_by(name: &str) -> Option<OverrideKind> {
+pub(crate) fn overridden_by(name: &str) -> Option<OverrideKind> {
     // This runs for every field of every request. The length and the first letter exclude nearly all of them.
     if !matches!(name.len(), 13 | 14 | 17 | 22) || !name.starts_with(['x', 'X']) {
         return None;

@@ -15,7 +15,7 @@ impl IdleFlag {
     /// Marks the connection for closing if it is idle, and returns whether it was. A marked connection can't begin
     /// another request, so its task may be ended.
     #[must_use]
-    pub fn close_if_idle(&self) -> bool {
+    pub(crate) fn close_if_idle(&self) -> bool {
         self.0
             .compare_exchange(IDLE, CLOSING, Ordering::AcqRel, Ordering::Acquire)
             .is_ok()

@@ -1,33 +1,33 @@
 //! Small types that all other modules use: tokens, reasons, clocks, buffers. Nothing here does I/O.
 
 pub(crate) mod addresses;
-pub mod atomic;
+pub(crate) mod atomic;
 pub(crate) mod backoff;
-pub mod buf;
-pub mod cert;
-pub mod clock;
+pub(crate) mod buf;
+pub(crate) mod cert;
+pub(crate) mod clock;
 pub(crate) mod context;
 pub(crate) mod encoding;
-pub mod field;
+pub(crate) mod field;
 pub(crate) mod home;
-pub mod idle;
-pub mod json;
+pub(crate) mod idle;
+pub(crate) mod json;
 pub(crate) mod labels;
 #[cfg(not(fence_loom))]
 pub(crate) mod lock_down;
-pub mod per_thread;
-pub mod percent;
-pub mod reason;
-pub mod secret;
+pub(crate) mod per_thread;
+pub(crate) mod percent;
+pub(crate) mod reason;
+pub(crate) mod secret;
 #[cfg(test)]
 pub(crate) mod seeded_rng;
-pub mod time;
-pub mod token;
+pub(crate) mod time;
+pub(crate) mod token;
 pub(crate) mod url;
 
 pub use buf::ByteBuf;
-pub use cert::ClientCert;
-pub use clock::{Clock, Moment};
+pub(crate) use cert::ClientCert;
+pub(crate) use clock::{Clock, Moment};
 pub use idle::IdleFlag;
 pub(crate) use labels::TokenLabels;
 pub use reason::Reason;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Several values, each in cache lines of its own. If there are more threads than values, some threads share
 /// one. That only costs time.
 #[derive(Debug)]
-pub struct PerThread<T>(Box<[CachePadded<T>]>);
+pub(crate) struct PerThread<T>(Box<[CachePadded<T>]>);
 
 /// A value that is padded and aligned, so that it shares no cache line with another value.
 #[derive(Debug, Default)]
@@ -24,14 +24,14 @@ static SLOTS: LazyLock<usize> = LazyLock::new(|| {
 
 impl<T> PerThread<T> {
     /// Calls `make` for each value.
-    pub fn new(mut make: impl FnMut() -> T) -> PerThread<T> {
+    pub(crate) fn new(mut make: impl FnMut() -> T) -> PerThread<T> {
         PerThread((0..*SLOTS).map(|_| CachePadded(make())).collect())
     }
 
     /// This thread's value.
     #[inline]
     #[must_use]
-    pub fn mine(&self) -> &T {
+    pub(crate) fn mine(&self) -> &T {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         thread_local! {
             static THREAD_SLOT: usize = NEXT.fetch_add(1, Ordering::Relaxed) % *SLOTS;
@@ -40,7 +40,7 @@ impl<T> PerThread<T> {
     }
 
     /// All values.
-    pub fn iter(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.iter().map(|slot| &slot.0)
     }
 }

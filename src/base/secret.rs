@@ -52,7 +52,7 @@ impl Secret {
 
     /// The length in bytes.
     #[must_use]
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.0.len()
     }
 }

@@ -1,6 +1,6 @@
 //! A small random number generator for unit tests. The same seed gives the same numbers, so a failure can be repeated.
 
-pub(crate) struct SeededRng(pub u64);
+pub(crate) struct SeededRng(pub(crate) u64);
 
 impl SeededRng {
     pub(crate) fn below(&mut self, end: usize) -> usize {

@@ -9,7 +9,7 @@ use jiff::tz::Offset;
 
 /// Writes milliseconds since 1970 as `2026-11-29T19:47:22.123Z`. RFC 3339 ends with the year 9999, so a later
 /// time is written as the last moment of that year.
-pub fn rfc3339(ms: u64) -> String {
+pub(crate) fn rfc3339(ms: u64) -> String {
     format!("{:.3}Z", EPOCH.saturating_add(Duration::from_millis(ms)))
 }
 

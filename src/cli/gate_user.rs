@@ -22,8 +22,8 @@ use crate::setup::draft::UNIT_FILE;
 /// The user of a gate that doesn't run as root.
 #[derive(Clone)]
 pub(super) struct GateUser {
-    pub uid: u32,
-    pub gid: u32,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
     groups: Vec<u32>,
 }
 
@@ -122,9 +122,9 @@ impl fmt::Display for GateUser {
 
 /// A configuration that root can load, and the gate's user can't.
 pub(super) struct UnreadableConfig {
-    pub user: GateUser,
+    pub(crate) user: GateUser,
     /// Whether a running gate has exactly these rights. Otherwise the user is inferred, and may have further groups.
-    pub is_certain: bool,
+    pub(crate) is_certain: bool,
     problems: Vec<ConfigProblem>,
 }
 

@@ -10,7 +10,7 @@ mod admin_client;
 mod bypass;
 mod check;
 #[cfg(feature = "demo")]
-pub mod demo;
+pub(crate) mod demo;
 mod error;
 mod examples;
 mod explain;

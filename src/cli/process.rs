@@ -14,21 +14,21 @@ use crate::base::clock::wall_ms;
 use crate::cli::error::CliError;
 
 /// The timeout for each wait on a child process.
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// For `map_err`: makes an error that says `what` has failed, followed by the cause.
-pub fn with_context<E: std::fmt::Display>(what: impl std::fmt::Display) -> impl FnOnce(E) -> CliError {
+pub(crate) fn with_context<E: std::fmt::Display>(what: impl std::fmt::Display) -> impl FnOnce(E) -> CliError {
     move |error| CliError::runtime(format!("{what}\n  because: {error}"))
 }
 
 /// This program, to be run with other arguments.
-pub fn this_program() -> Result<Command, CliError> {
+pub(crate) fn this_program() -> Result<Command, CliError> {
     let program = std::env::current_exe().map_err(with_context("this program can't be found"))?;
     Ok(Command::new(program))
 }
 
 /// Starts a process. It is killed when its [`Child`] is dropped, and when this process dies.
-pub fn start(command: &mut Command) -> Result<Child, CliError> {
+pub(crate) fn start(command: &mut Command) -> Result<Child, CliError> {
     let parent = rustix::process::getpid();
     command.kill_on_drop(true);
     // SAFETY: between fork and exec only system calls are made, and nothing is allocated.
@@ -50,7 +50,7 @@ pub fn start(command: &mut Command) -> Result<Child, CliError> {
 }
 
 /// Starts a program whose output goes to a file.
-pub fn start_logged(command: &mut Command, log: &Path) -> Result<Child, CliError> {
+pub(crate) fn start_logged(command: &mut Command, log: &Path) -> Result<Child, CliError> {
     let unwritten = || with_context(format!("{} can't be written", log.display()));
     let out = std::fs::File::create(log).map_err(unwritten())?;
     let err = out.try_clone().map_err(unwritten())?;
@@ -59,7 +59,7 @@ pub fn start_logged(command: &mut Command, log: &Path) -> Result<Child, CliError
 
 /// Sends a signal, such as SIGSTOP to pause the process or SIGCONT to resume it.
 #[cfg(feature = "demo")]
-pub fn signal(process: &Child, signal: Signal) -> Result<(), CliError> {
+pub(crate) fn signal(process: &Child, signal: Signal) -> Result<(), CliError> {
     use rustix::process::{Pid, kill_process};
     // The child has not been waited for, so no other process can have its id.
     let id = process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
@@ -71,7 +71,7 @@ pub fn signal(process: &Child, signal: Signal) -> Result<(), CliError> {
 
 /// Polls every few milliseconds until `probe` returns a value. If the process ends first or takes too long, the error
 /// has the last lines of its log.
-pub async fn wait_for<T>(
+pub(crate) async fn wait_for<T>(
     what: &str,
     process: &mut Child,
     log: &Path,
@@ -95,7 +95,7 @@ pub async fn wait_for<T>(
 }
 
 /// Makes a folder that only this user can read.
-pub fn make_folder(command: &str) -> Result<PathBuf, CliError> {
+pub(crate) fn make_folder(command: &str) -> Result<PathBuf, CliError> {
     let name = format!("fencegate-{command}-{}-{}", std::process::id(), wall_ms());
     let path = std::env::temp_dir().join(name);
     let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
@@ -105,7 +105,7 @@ pub fn make_folder(command: &str) -> Result<PathBuf, CliError> {
 
 /// Waits until all children have ended. Each was killed when its [`Child`] was dropped.
 #[cfg(feature = "demo")]
-pub fn reap_children() {
+pub(crate) fn reap_children() {
     use rustix::process::{WaitOptions, wait};
     while wait(WaitOptions::empty()).is_ok() {}
 }

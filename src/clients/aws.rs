@@ -37,15 +37,15 @@ use crate::wire::login::signature_time;
 
 pub(crate) struct S3Keys {
     credentials: Credentials,
-    pub region: String,
+    pub(crate) region: String,
     /// Where the keys can be fetched again. `None` for keys from variables or files.
-    pub source: Option<Box<RoleSource>>,
+    pub(crate) source: Option<Box<RoleSource>>,
 }
 
 impl S3Keys {
     /// Finds the job's keys, and fetches them if they are a role's. `region` is the bucket's region, if the store has named
     /// it. An error means that the job may have keys, but they can't be read or fetched.
-    pub async fn find(region: Option<&str>) -> Result<Option<S3Keys>, KeysError> {
+    pub(crate) async fn find(region: Option<&str>) -> Result<Option<S3Keys>, KeysError> {
         match JobAwsEnvironment::of_process().find()? {
             Some(FoundKeys::Fixed(credentials)) => Ok(Some(S3Keys::new(credentials, region, None))),
             Some(FoundKeys::Role(source)) => S3Keys::fetch(source, region).await.map(Some),
@@ -56,7 +56,7 @@ impl S3Keys {
     /// The job's keys if they are in a variable or a file. It fetches nothing. It also accepts files that botocore
     /// refuses, because the job may use another SDK. Such a guess is safe, because the keys are for a login at a gate,
     /// and the gate refuses wrong keys.
-    pub fn find_fixed(region: Option<&str>) -> Option<S3Keys> {
+    pub(crate) fn find_fixed(region: Option<&str>) -> Option<S3Keys> {
         let job = JobAwsEnvironment::of_process();
         let credentials = match job.find() {
             Ok(Some(FoundKeys::Fixed(credentials))) => Some(credentials),
@@ -67,18 +67,18 @@ impl S3Keys {
     }
 
     /// Whether the job has keys or a role. It fetches nothing.
-    pub fn are_configured() -> bool {
+    pub(crate) fn are_configured() -> bool {
         !matches!(JobAwsEnvironment::of_process().find(), Ok(None))
     }
 
     /// Fetches the keys of this source. Without a `region`, the job's region is used.
-    pub async fn fetch(source: RoleSource, region: Option<&str>) -> Result<S3Keys, KeysError> {
+    pub(crate) async fn fetch(source: RoleSource, region: Option<&str>) -> Result<S3Keys, KeysError> {
         let credentials = job::keys_of(source.clone()).await?;
         Ok(S3Keys::new(credentials, region, Some(source)))
     }
 
     /// Replaces the keys of a role if half of their lifetime is over.
-    pub async fn renew(&mut self) -> Result<(), KeysError> {
+    pub(crate) async fn renew(&mut self) -> Result<(), KeysError> {
         if let Some(source) = &self.source {
             self.credentials = job::keys_of(RoleSource::clone(source)).await?;
         }
@@ -94,20 +94,20 @@ impl S3Keys {
         }
     }
 
-    pub fn access_key(&self) -> &str {
+    pub(crate) fn access_key(&self) -> &str {
         self.credentials.access_key_id()
     }
 
-    pub fn secret_key(&self) -> &str {
+    pub(crate) fn secret_key(&self) -> &str {
         self.credentials.secret_access_key()
     }
 
-    pub fn are_temporary(&self) -> bool {
+    pub(crate) fn are_temporary(&self) -> bool {
         self.credentials.session_token().is_some() || self.credentials.expiry().is_some()
     }
 
     /// The same access key with a wrong secret, for a request that should be refused.
-    pub fn with_wrong_secret(&self) -> S3Keys {
+    pub(crate) fn with_wrong_secret(&self) -> S3Keys {
         let secret = format!("not-{}", self.secret_key());
         S3Keys {
             credentials: Credentials::new(self.access_key(), secret, None, None, "job"),
@@ -117,7 +117,7 @@ impl S3Keys {
     }
 
     /// Returns a closure that signs the chunks of a body, in their order. `fields` are the headers of the signed request.
-    pub fn chunk_signer(&self, fields: &[(&str, String)]) -> impl FnMut(&[u8]) -> String + use<> {
+    pub(crate) fn chunk_signer(&self, fields: &[(&str, String)]) -> impl FnMut(&[u8]) -> String + use<> {
         let value = |name| {
             fields
                 .iter()
@@ -162,7 +162,7 @@ impl S3Keys {
     }
 
     /// The header fields that sign a request. Of the given `fields`, the signature covers those named `x-amz-*`.
-    pub fn signing_headers(
+    pub(crate) fn signing_headers(
         &self,
         method: &str,
         host: &str,

@@ -50,15 +50,15 @@ impl Endpoint {
 /// A request without its body and its login.
 #[derive(Clone, Copy)]
 pub(crate) struct OutgoingHead<'h> {
-    pub method: &'h str,
-    pub host: &'h str,
-    pub target: &'h str,
-    pub fields: &'h [(&'h str, &'h str)],
+    pub(crate) method: &'h str,
+    pub(crate) host: &'h str,
+    pub(crate) target: &'h str,
+    pub(crate) fields: &'h [(&'h str, &'h str)],
 }
 
 impl HttpStoreLogin {
     /// The job's credentials for the store that has sent this refusal.
-    pub async fn for_refusal(
+    pub(crate) async fn for_refusal(
         refusal: &Response<Bytes>,
         url: &Endpoint,
     ) -> Result<Option<HttpStoreLogin>, KeysError> {
@@ -76,7 +76,7 @@ impl HttpStoreLogin {
     }
 
     /// Adopts the region that a refusal of S3 names, as the AWS tools do. Returns true if a retry is worthwhile.
-    pub fn learn_region(&mut self, response: &Response<Bytes>) -> bool {
+    pub(crate) fn learn_region(&mut self, response: &Response<Bytes>) -> bool {
         match (self, region_in(response)) {
             (HttpStoreLogin::S3(keys), Some(region))
                 if keys.region != region && matches!(response.status().as_u16(), 301 | 400) =>
@@ -88,7 +88,7 @@ impl HttpStoreLogin {
         }
     }
 
-    pub fn with_password(user: Option<&str>, password: Option<String>) -> Option<HttpStoreLogin> {
+    pub(crate) fn with_password(user: Option<&str>, password: Option<String>) -> Option<HttpStoreLogin> {
         Some(HttpStoreLogin::Password {
             user: user.map(str::to_owned),
             password: password.or_else(|| variable(PASSWORD))?,
@@ -96,7 +96,7 @@ impl HttpStoreLogin {
     }
 
     /// All header fields of the request, including `host` and those of the login.
-    pub fn fields<'h>(
+    pub(crate) fn fields<'h>(
         &self,
         head: OutgoingHead<'h>,
         body: SignableBody<'_>,
@@ -126,7 +126,7 @@ impl HttpStoreLogin {
             .collect())
     }
 
-    pub async fn send(
+    pub(crate) async fn send(
         &self,
         stream: NetStream,
         head: OutgoingHead<'_>,

@@ -25,7 +25,7 @@ use crate::net::{NetStream, dial_with};
     "the server asks for the plugin {0}, which fencegate lacks; use an account with caching_sha2_password, \
     mysql_native_password, ed25519 or a login by Unix socket. MySQL may also ask that if there is no such account"
 )]
-pub(crate) struct UnknownPluginError(pub String);
+pub(crate) struct UnknownPluginError(pub(crate) String);
 
 /// What happens if the options have TLS, and the server offers none.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -20,15 +20,15 @@ pub struct UpstreamCredentials<L> {
 }
 
 /// The contents of the credentials' files at one moment.
-pub struct SecretFiles<'a>(&'a FileContents);
+pub(crate) struct SecretFiles<'a>(&'a FileContents);
 
 /// The text of the refusal for a client that [`UpstreamCredentials::allow`] doesn't accept.
-pub const EXCLUDED_CLIENT: &str = "upstream.credentials.allow does not include this client";
+pub(crate) const EXCLUDED_CLIENT: &str = "upstream.credentials.allow does not include this client";
 
 impl<L: Send + Sync + 'static> UpstreamCredentials<L> {
     /// Reads the files, and builds the login from them with `make`. `files` pairs each key with its path, and `places`
     /// has the positions of these keys in the configuration. `None` means that a problem was reported.
-    pub fn load(
+    pub(crate) fn load(
         reader: &mut ConfigReader,
         places: &KeyPlaces,
         files: impl IntoIterator<Item = (&'static str, Option<PathBuf>)>,
@@ -42,30 +42,35 @@ impl<L: Send + Sync + 'static> UpstreamCredentials<L> {
 
     /// The login that is in use now.
     #[must_use]
-    pub fn current(&self) -> Arc<L> {
+    pub(crate) fn current(&self) -> Arc<L> {
         self.files.get()
     }
 
     /// Whether this client may use the credentials.
     #[must_use]
-    pub fn allow(&self, client: &ClientIdentity<'_>) -> bool {
+    pub(crate) fn allow(&self, client: &ClientIdentity<'_>) -> bool {
         self.allow.as_ref().is_none_or(|allow| allow.fits(client))
     }
 
     /// The clients that may use the credentials; `None` for all.
     #[must_use]
-    pub fn clients(&self) -> Option<&ClientAllowlist> {
+    pub(crate) fn clients(&self) -> Option<&ClientAllowlist> {
         self.allow.as_ref()
     }
 
     /// The files, for the task that reads them again.
     #[must_use]
-    pub fn watched(&self) -> Arc<dyn WatchedFiles> {
+    pub(crate) fn watched(&self) -> Arc<dyn WatchedFiles> {
         Arc::clone(&self.files) as _
     }
 
     /// Reports a listener that would let every host of the network use the credentials.
-    pub fn check_clients(&self, reader: &mut ConfigReader, listener: &ListenerKeys, upstream: &KeyPlaces) {
+    pub(crate) fn check_clients(
+        &self,
+        reader: &mut ConfigReader,
+        listener: &ListenerKeys,
+        upstream: &KeyPlaces,
+    ) {
         let at = upstream.key("credentials");
         let path = upstream.path("credentials");
         let verifies = listener.tls.iter().any(|tls| tls.client_ca_file.is_some());
@@ -100,7 +105,7 @@ impl SecretFiles<'_> {
     ///
     /// # Errors
     /// The file holds no valid secret. The error never shows the file's content.
-    pub fn secret(&self, key: &'static str) -> Result<Secret, TlsFileError> {
+    pub(crate) fn secret(&self, key: &'static str) -> Result<Secret, TlsFileError> {
         super::secret_text::ascii_secret_in(self.0, key)
     }
 
@@ -113,7 +118,7 @@ impl SecretFiles<'_> {
     ///
     /// # Errors
     /// The file holds no valid secret.
-    pub fn optional(&self, key: &'static str) -> Result<Option<Secret>, TlsFileError> {
+    pub(crate) fn optional(&self, key: &'static str) -> Result<Option<Secret>, TlsFileError> {
         self.0.get(key).map(|_| self.secret(key)).transpose()
     }
 }

@@ -77,7 +77,7 @@ impl KeyDefinition {
 
 /// Removes `r#`: the key `match` is a keyword of Rust, so its field is `r#match`.
 #[must_use]
-pub fn plain_name(name: &'static str) -> &'static str {
+pub(crate) fn plain_name(name: &'static str) -> &'static str {
     name.strip_prefix("r#").unwrap_or(name)
 }
 

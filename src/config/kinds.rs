@@ -32,9 +32,9 @@ impl<K: ValueKind> ValueKind for Optional<K> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PlacedValue<T> {
     /// The position of the value.
-    pub at: FilePosition,
+    pub(crate) at: FilePosition,
     /// The value.
-    pub value: T,
+    pub(crate) value: T,
 }
 
 /// Reads a value as a [`PlacedValue`], so that a later problem can point to one entry of a list.

@@ -38,11 +38,11 @@ pub struct ProtocolEntry<S> {
     /// The protocol's name, as `http` in `protocol: http`.
     pub word: &'static str,
     /// A description of the protocol, in whole sentences.
-    pub about: &'static str,
+    pub(crate) about: &'static str,
     /// The keys of its listeners.
-    pub keys: fn() -> Vec<KeyDefinition>,
+    pub(crate) keys: fn() -> Vec<KeyDefinition>,
     /// Reads and checks the keys of one listener. `None` means that a problem was reported.
-    pub read: fn(&mut ConfigReader, &KeyMap<'_>) -> Option<CheckedListener<S>>,
+    pub(crate) read: fn(&mut ConfigReader, &KeyMap<'_>) -> Option<CheckedListener<S>>,
 }
 
 /// One listener of a checked configuration.
@@ -279,7 +279,7 @@ impl ListenerKeys {
 
 /// The effective `settle_after`: how long a write whose response was lost may still take effect. Its default is
 /// `response_timeout`, and a shorter value gets a warning. `places` has the positions of both keys.
-pub fn settle_after(
+pub(crate) fn settle_after(
     reader: &mut ConfigReader,
     places: &KeyPlaces,
     settle_after: Option<Duration>,

@@ -21,23 +21,23 @@ use crate::{scalars, section};
 #[derive(Clone, PartialEq, Debug)]
 pub struct LockServiceConfig {
     /// Its name in metrics and logs.
-    pub name: String,
+    pub(crate) name: String,
     /// The address of the service.
     pub url: ServiceUrl,
     /// Which lock guards which resource.
-    pub names: LockNames,
+    pub(crate) names: LockNames,
     /// The token format that the rules use for these resources.
-    pub format: TokenFormat,
+    pub(crate) format: TokenFormat,
     /// Whether the gate raises a mark as soon as its holder has lost the lock.
     pub watch: bool,
     /// Whether only the current holder's token may raise a mark.
-    pub confirm: bool,
+    pub(crate) confirm: bool,
 }
 
 impl LockServiceConfig {
     /// Describes the lock of a resource, for a message. `None` if this service has no lock for the resource.
     #[must_use]
-    pub fn describe_lock(&self, resource: &str) -> Option<String> {
+    pub(crate) fn describe_lock(&self, resource: &str) -> Option<String> {
         let lock = self.names.lock_of(resource)?;
         Some(format!("the lock {lock:?} of the service {}", self.name))
     }
@@ -45,7 +45,7 @@ impl LockServiceConfig {
 
 section! {
     /// Locks, the resources that they guard, and their service.
-    pub struct LockServiceKeys = "a lock service" {
+    pub(crate) struct LockServiceKeys = "a lock service" {
         /// The name of the service in metrics and logs.
         name: Name => "jobs",
         /// The service's URL as for `fencegate hold --lock`, but without the name of a lock. If left out, no
@@ -72,7 +72,7 @@ section! {
 
 scalars! {
     /// A URL that may have a password in it.
-    SecretUrl(ServiceUrl): "a URL", "URLs", ScalarForm::Secret, ServiceUrl::parse;
+    pub(crate) SecretUrl(ServiceUrl): "a URL", "URLs", ScalarForm::Secret, ServiceUrl::parse;
 }
 
 /// Builds the mapping from resources to locks. It skips invalid entries, which [`check`] reports later.

@@ -32,7 +32,7 @@ mod problem;
 mod process;
 mod proof_coverage;
 mod proxy;
-mod published;
+pub(crate) mod published;
 mod reader;
 mod regex_cache;
 mod reload_keys;
@@ -46,14 +46,14 @@ mod server_urls;
 mod shape;
 mod shared_values;
 mod split_paths;
-mod store;
+pub(crate) mod store;
 mod store_folder;
 mod syntax;
 mod tls;
 mod tree;
 mod trusted_proxies;
 mod units;
-mod url;
+pub(crate) mod url;
 mod url_error;
 mod url_options;
 mod values;
@@ -66,40 +66,42 @@ use serde_json::Value as Json;
 
 pub(crate) use self::action::{FenceOrDeny, warn_of_hidden_rules};
 pub(crate) use self::client::{AllowedClient, LoginMatch};
-pub use self::credentials::{EXCLUDED_CLIENT, SecretFiles, UpstreamCredentials};
+pub(crate) use self::credentials::{EXCLUDED_CLIENT, UpstreamCredentials};
 pub(crate) use self::job::{JobFile, read_env_file};
 pub use self::key::{ConfigSection, ScalarKind, ValueKind};
-pub use self::kinds::{
-    AnyNumber, Choice, Either, List, OneOrMore, Optional, Pairs, PlacedValue, WithPlace, WordEnum,
-};
+pub(crate) use self::kinds::{AnyNumber, Either, MaybeEmpty, OneOrMore, Pairs, PlacedValue, WithPlace};
+pub use self::kinds::{Choice, List, Optional, WordEnum};
+pub(crate) use self::listener::settle_after;
 pub use self::listener::{
-    CheckedListener, ListenerConfig, ListenerKeys, ProtocolEntry, UpstreamConfig, UpstreamKeys, settle_after,
+    CheckedListener, ListenerConfig, ListenerKeys, ProtocolEntry, UpstreamConfig, UpstreamKeys,
 };
-pub use self::locks::LockServiceConfig;
+pub(crate) use self::locks::LockServiceConfig;
 pub(crate) use self::observing::ListOfRules;
 pub(crate) use self::own_password::OwnPassword;
 pub use self::problem::{ConfigError, ConfigProblem, FilePosition};
 pub use self::process::{AdminConfig, LogConfig, LogFormat};
 pub(crate) use self::proof_coverage::ProofCoverage;
-pub use self::proxy::{Tlv, accept_proxy};
-pub use self::published::{example, json_schema, reference, wrapped};
+pub(crate) use self::proxy::{Tlv, accept_proxy};
+pub(crate) use self::published::{example, json_schema, reference, wrapped};
 pub use self::reader::{ConfigItem, ConfigReader, KeyMap, KeyPlaces};
 pub(crate) use self::reload_keys::ReloadKeys;
 pub(crate) use self::role::{CommandWord, WebIdentityKeys};
-pub use self::rule::{
-    AllowKeys, CommonRuleKeys, FormatKeys, ParsedRule, TokenExpression, UnmatchedKeys, fences_of,
+pub(crate) use self::rule::{
+    AllowKeys, CommonRuleKeys, DrainDelays, FormatKeys, ParsedRule, TokenExpression, UnmatchedKeys,
+    build_rules, fences_of,
 };
-pub(crate) use self::rule::{DrainDelays, build_rules};
-pub(crate) use self::secret::RandomFile;
-pub use self::secret::{in_file, read_secret};
+pub(crate) use self::secret::{RandomFile, read_secret};
 pub(crate) use self::sentinels::{SentinelAccess, SentinelKeys};
 pub(crate) use self::server_urls::{DatabaseUrl, RedisUrl, ServerList};
 pub use self::shape::{KeyDefinition, ScalarForm, ValueShape};
 pub(crate) use self::shared_values::SharedValues;
-pub use self::store::{ActiveMode, EtcdLedgerConfig, EtcdTls, EtcdUser, LedgerConfig, PasswordSource};
-pub use self::tls::Alpn;
-pub use self::url::{HttpUrl, TcpUrl, UpstreamTarget, UpstreamUrl};
-pub use self::values::{Count, File, Flag, HeadSize, Name, Positive, Text, True, some_duration, whole};
+pub use self::store::LedgerConfig;
+pub(crate) use self::store::{ActiveMode, EtcdLedgerConfig, EtcdTls, PasswordSource};
+pub(crate) use self::tls::Alpn;
+pub(crate) use self::url::{HttpUrl, UpstreamTarget};
+pub use self::url::{TcpUrl, UpstreamUrl};
+pub(crate) use self::values::{BodySize, File, HeadSize, True, some_duration, whole};
+pub use self::values::{Count, Flag, Positive, Text};
 pub(crate) use self::warnings::{Lint, Linted, nearest, warn_of_shadows, warning_about_resource};
 
 pub(crate) use self::paths::resolve_file_path;
@@ -107,10 +109,8 @@ pub(crate) use self::store_folder::missed_marks;
 pub(crate) use self::units::means_the_same;
 
 use self::hint::KnownProtocols;
-pub(crate) use self::kinds::MaybeEmpty;
 use self::process::ProcessKeys;
 pub(crate) use self::shape::ANY_NAME;
-pub(crate) use self::values::BodySize;
 use crate::base::encoding::TextEncoding;
 use crate::decide::rules::FenceSummary;
 

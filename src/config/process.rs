@@ -54,7 +54,7 @@ impl Default for MemoryLimits {
 
 section! {
     /// fencegate's configuration.
-    pub struct ProcessKeys = "the configuration" {
+    pub(crate) struct ProcessKeys = "the configuration" {
         /// The version of the configuration format. You can leave it out, and 1 and 2 mean the same.
         version: Optional<FormatVersion> => "2",
         /// Where fencegate keeps its marks. A mark is the highest token that was seen for a resource.
@@ -92,7 +92,7 @@ section! {
 
 section! {
     /// The admin address.
-    pub struct AdminKeys = "admin" => AdminConfig {
+    pub(crate) struct AdminKeys = "admin" => AdminConfig {
         /// The IP address and port to listen on. It must be a loopback address or localhost, unless you set
         /// token_file, or client_ca_file under tls. :PORT is all IPv4 addresses.
         bind: Bind = "127.0.0.1:9901",
@@ -139,7 +139,7 @@ words! {
 
 scalars! {
     /// The version of the configuration format. There is one format, with two numbers.
-    FormatVersion(()): "the number 1 or 2", "versions", ScalarForm::OneOf(&["1", "2"]), check_version;
+    pub(crate) FormatVersion(()): "the number 1 or 2", "versions", ScalarForm::OneOf(&["1", "2"]), check_version;
 }
 
 fn check_version(text: &str) -> Result<(), String> {

@@ -50,12 +50,12 @@ impl ProxyKeys {
 
 scalars! {
     /// The type number of a TLV (type-length-value field) in a PROXY header.
-    Tlv(u8): "the kind of a TLV", "kinds of TLVs", ScalarForm::Number(1, 255, "0x[0-9a-fA-F]{1,2}|[0-9]+"), tlv;
+    pub Tlv(u8): "the kind of a TLV", "kinds of TLVs", ScalarForm::Number(1, 255, "0x[0-9a-fA-F]{1,2}|[0-9]+"), tlv;
 }
 
 /// Whether each connection begins with a PROXY header. `written` is the value of the key `accept_proxy`. Its default
 /// is `reads_tlvs`, which says whether a rule reads a TLV.
-pub fn accept_proxy(
+pub(crate) fn accept_proxy(
     reader: &mut ConfigReader,
     places: &KeyPlaces,
     written: Option<bool>,

@@ -200,7 +200,7 @@ fn quoted(text: &str, shape: &ValueShape) -> String {
 /// Breaks a text at its spaces into lines of at most `width` characters. A longer word gets a line of its
 /// own.
 #[must_use]
-pub fn wrapped(text: &str, width: usize) -> Vec<String> {
+pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
         let last = lines.last_mut().expect("there is always a line");

@@ -34,11 +34,11 @@ section! {
 
 scalars! {
     /// The address of STS.
-    StsAddress(String): "a URL", "URLs", ScalarForm::Like("https?://.+"), sts_address;
+    pub(crate) StsAddress(String): "a URL", "URLs", ScalarForm::Like("https?://.+"), sts_address;
     /// The name of a role's session.
-    SessionName(String): "a name", "names", ScalarForm::Text, session_name;
+    pub(crate) SessionName(String): "a name", "names", ScalarForm::Text, session_name;
     /// A program, or one of its arguments.
-    CommandWord(String): "a word", "words", ScalarForm::Text, Text::parse => hide_argument;
+    pub(crate) CommandWord(String): "a word", "words", ScalarForm::Text, Text::parse => hide_argument;
 }
 
 impl WebIdentityKeys {

@@ -86,14 +86,14 @@ section! {
 
 scalars! {
     /// A network, or one address.
-    Network(IpNet): "a network", "networks", ScalarForm::Like("[0-9a-fA-F:.]+(/[0-9]+)?"), network;
+    pub Network(IpNet): "a network", "networks", ScalarForm::Like("[0-9a-fA-F:.]+(/[0-9]+)?"), network;
     /// A name in a certificate.
-    CertName(CertPattern): "a name as \"CN=orders-*\"", "names", ScalarForm::Text, CertPattern::parse;
+    pub CertName(CertPattern): "a name as \"CN=orders-*\"", "names", ScalarForm::Text, CertPattern::parse;
     /// A regular expression that finds the token in a longer value.
-    TokenExpression(TokenPattern): "a regular expression", "regular expressions", ScalarForm::Text, TokenPattern::parse
+    pub TokenExpression(TokenPattern): "a regular expression", "regular expressions", ScalarForm::Text, TokenPattern::parse
         => |reader, _, text| reader.regex_cache.read(text, &mut reader.problems);
     /// The value of `max_step`: the most by which a token may exceed the mark.
-    MaxTokenStep(u64): "a number", "numbers", ScalarForm::Number(1, u64::MAX, "[0-9]+"), step;
+    pub MaxTokenStep(u64): "a number", "numbers", ScalarForm::Number(1, u64::MAX, "[0-9]+"), step;
 }
 
 words! {
@@ -136,7 +136,7 @@ impl UnmatchedKeys {
 
 impl FormatKeys {
     /// Reports `max_step` with a token format other than `integer`, where the distance of two tokens has no meaning.
-    pub fn check_step(&self, reader: &mut ConfigReader) {
+    pub(crate) fn check_step(&self, reader: &mut ConfigReader) {
         if self.max_step.is_some() && self.format != TokenFormat::Integer {
             let message = format!(
                 "{} is for format: integer; the distance between two tokens of format: {} has no meaning",
@@ -229,11 +229,11 @@ const DRAIN_MARGIN: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct ParsedRule<K, F> {
     /// The keys that the rules of all protocols have.
-    pub terms: CommonRuleKeys,
+    pub(crate) terms: CommonRuleKeys,
     /// All keys of the rule.
-    pub keys: K,
+    pub(crate) keys: K,
     /// The fences.
-    pub fences: Vec<PlacedValue<F>>,
+    pub(crate) fences: Vec<PlacedValue<F>>,
 }
 
 /// Builds the rules of one listener, and checks them against each other and against the listener. Returns the rules,
@@ -282,7 +282,7 @@ pub(crate) fn build_rules<K, F: Clone, R: AnyRule>(
 /// The keys of each fence of a rule. A rule has either `resource` and `token` for one fence, or a list `fences`. A
 /// rule that denies or passes has no fence. The parameter `several` is the value of `fences`, and the callback `one`
 /// builds a single fence from `resource` and `token`. `None` means that a problem was reported.
-pub fn fences_of<R, T, F: ConfigSection>(
+pub(crate) fn fences_of<R, T, F: ConfigSection>(
     reader: &mut ConfigReader,
     (places, action): (&KeyPlaces, RuleAction),
     (resource, token): (Option<R>, Option<T>),

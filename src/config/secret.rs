@@ -16,10 +16,10 @@ use crate::scalars;
 
 scalars! {
     /// A secret in the configuration itself, or in an environment variable.
-    InlineSecret(Secret): "a secret", "secrets", ScalarForm::Secret, inline;
+    pub(crate) InlineSecret(Secret): "a secret", "secrets", ScalarForm::Secret, inline;
     /// A file with a random secret that is also written into an access policy of the store. It is read at each
     /// start and reload.
-    RandomFile(Secret): "a file", "files", ScalarForm::Text, |path| read_random_secret(&File::parse(path)?)
+    pub RandomFile(Secret): "a file", "files", ScalarForm::Text, |path| read_random_secret(&File::parse(path)?)
         => |reader, item, path| read_random_secret(&reader.file(item, File::parse(path)?)?);
 }
 
@@ -43,7 +43,12 @@ fn inline(text: &str) -> Result<Secret, String> {
 }
 
 /// Reads the secret in the file that a key names. `None` means that a problem was reported.
-pub fn in_file(reader: &mut ConfigReader, places: &KeyPlaces, name: &str, path: &Path) -> Option<Secret> {
+pub(crate) fn in_file(
+    reader: &mut ConfigReader,
+    places: &KeyPlaces,
+    name: &str,
+    path: &Path,
+) -> Option<Secret> {
     let secret = reader.made(places, name, read_secret(path))?;
     if secret.bytes() < SAFE_BYTES_MIN {
         let message = format!("the secret has less than {SAFE_BYTES_MIN} characters and can be guessed");
@@ -86,7 +91,7 @@ pub(super) fn read_password(path: &Path) -> Result<Secret, String> {
 ///
 /// # Errors
 /// The file can't be read, or holds no valid secret. The message never shows the content.
-pub fn read_secret(path: &Path) -> Result<Secret, String> {
+pub(crate) fn read_secret(path: &Path) -> Result<Secret, String> {
     let shown = path.display();
     let bytes = read_bounded(path, &shown, FILE_BYTES_MAX)?;
     if text_of(&bytes).is_some_and(|text| text.trim_ascii().is_empty()) {

@@ -21,9 +21,9 @@ use crate::scalars;
 
 scalars! {
     /// The URL of one Redis server, or of Sentinels.
-    RedisUrl(UpstreamUrl): "a URL", "URLs", ScalarForm::Like("(tcp://|unix:|[a-z+-]*(redis|valkey|sentinel)[a-z+-]*://).+"), TcpUrl::parse => parse_in_listener;
+    pub RedisUrl(UpstreamUrl): "a URL", "URLs", ScalarForm::Like("(tcp://|unix:|[a-z+-]*(redis|valkey|sentinel)[a-z+-]*://).+"), TcpUrl::parse => parse_in_listener;
     /// The URL of one database server, or of several.
-    DatabaseUrl(UpstreamUrl): "a URL", "URLs", ScalarForm::Like("(tcp://|unix:|(jdbc:)?(postgres|postgresql|postgis|mysql2?|mariadb)(\\+[a-z0-9_]+)?://).+"), TcpUrl::parse => parse_in_listener;
+    pub DatabaseUrl(UpstreamUrl): "a URL", "URLs", ScalarForm::Like("(tcp://|unix:|(jdbc:)?(postgres|postgresql|postgis|mysql2?|mariadb)(\\+[a-z0-9_]+)?://).+"), TcpUrl::parse => parse_in_listener;
 }
 
 /// The parts of a URL that names several servers.

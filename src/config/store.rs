@@ -41,9 +41,9 @@ pub struct EtcdLedgerConfig {
     /// The prefix of all the ledger's keys. It ends with a slash.
     pub prefix: String,
     /// The id that the marks must have.
-    pub id: Option<String>,
+    pub(crate) id: Option<String>,
     /// How many of the gates serve.
-    pub active: ActiveMode,
+    pub(crate) active: ActiveMode,
     /// How long the etcd lease of a serving gate lasts without a renewal, in whole seconds.
     pub owner_ttl: Duration,
     /// The user, if etcd asks for one.
@@ -56,9 +56,9 @@ pub struct EtcdLedgerConfig {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EtcdUser {
     /// The name.
-    pub name: String,
+    pub(crate) name: String,
     /// The password.
-    pub password: PasswordSource,
+    pub(crate) password: PasswordSource,
 }
 
 /// The source of a password.
@@ -84,7 +84,7 @@ pub struct EtcdTls {
 section! {
     /// Where the marks are durable. Gates in front of different stores need different marks. Never restore the
     /// marks from a backup: fencegate would accept old tokens again.
-    pub struct StoreKeys = "store" => LedgerConfig {
+    pub(crate) struct StoreKeys = "store" => LedgerConfig {
         /// file keeps the marks in a folder on this machine. etcd is for several gates that
         /// share the marks. memory loses the marks when fencegate stops.
         kind: Choice<StoreKind> = "file",
@@ -117,7 +117,7 @@ section! {
 
 /// The value of `store.kind`: the kind of ledger.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum StoreKind {
+pub(crate) enum StoreKind {
     /// A folder.
     File,
     /// etcd.
@@ -142,13 +142,13 @@ words! {
 
 scalars! {
     /// The URL of one member of etcd.
-    EtcdMemberUrl(String): "a URL", "URLs, as http://HOST:PORT", ScalarForm::Like("https?://.+"), endpoint;
+    pub(crate) EtcdMemberUrl(String): "a URL", "URLs, as http://HOST:PORT", ScalarForm::Like("https?://.+"), endpoint;
     /// The prefix of the ledger's keys in etcd.
-    EtcdPrefix(String): "a prefix", "prefixes", ScalarForm::Like("/.+/"), prefix;
+    pub(crate) EtcdPrefix(String): "a prefix", "prefixes", ScalarForm::Like("/.+/"), prefix;
     /// The id of the marks.
-    MarksIdText(String): "an id", "ids", ScalarForm::Like("[A-Za-z0-9._-]{1,64}"), id;
+    pub(crate) MarksIdText(String): "an id", "ids", ScalarForm::Like("[A-Za-z0-9._-]{1,64}"), id;
     /// The length of a lease.
-    LeaseTtl(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), lease => parse_canonical_duration::<LeaseTtl>;
+    pub(crate) LeaseTtl(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), lease => parse_canonical_duration::<LeaseTtl>;
 }
 
 /// The keys that only one kind of ledger has.

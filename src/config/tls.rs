@@ -18,7 +18,7 @@ use crate::net::{ClientTls, ClientTlsFiles, ServerTls, ServerTlsFiles, TlsFileEr
 use crate::section;
 
 /// The protocols that fencegate offers inside of TLS (ALPN), the best one first. Empty if it offers none.
-pub type Alpn = &'static [&'static [u8]];
+pub(crate) type Alpn = &'static [&'static [u8]];
 
 section! {
     /// TLS towards clients.
@@ -50,7 +50,7 @@ section! {
 
 impl ServerTlsKeys {
     /// Reads the files. `None` means that a problem was reported.
-    pub fn load(&self, reader: &mut ConfigReader, alpn: Alpn) -> Option<Arc<ServerTls>> {
+    pub(crate) fn load(&self, reader: &mut ConfigReader, alpn: Alpn) -> Option<Arc<ServerTls>> {
         let files = ServerTlsFiles {
             cert: self.cert_file.clone(),
             key: self.key_file.clone(),

@@ -55,9 +55,9 @@ impl fmt::Display for UpstreamUrl {
 
 scalars! {
     /// The URL of a backend that speaks HTTP.
-    HttpUrl(UpstreamUrl): "a URL", "URLs", ScalarForm::Like("(https?://|unix:).+"), http => parse_with_home::<HttpUrl>;
+    pub HttpUrl(UpstreamUrl): "a URL", "URLs", ScalarForm::Like("(https?://|unix:).+"), http => parse_with_home::<HttpUrl>;
     /// The URL of a backend of another protocol. It always has a port.
-    TcpUrl(UpstreamUrl): "a URL", "URLs", ScalarForm::Like("(tcp://|unix:).+"), tcp => parse_with_home::<TcpUrl>;
+    pub TcpUrl(UpstreamUrl): "a URL", "URLs", ScalarForm::Like("(tcp://|unix:).+"), tcp => parse_with_home::<TcpUrl>;
 }
 
 /// Parses a URL as `S` does, but first expands the home folder in `unix:~/PATH`.

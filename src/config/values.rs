@@ -16,10 +16,10 @@ use super::units;
 /// `=>` is used while a configuration is read; it also gets the reader and the item.
 #[macro_export]
 macro_rules! scalars {
-    ($($(#[doc = $about:literal])+ $name:ident($value:ty): $what:literal, $several:literal, $form:expr, $parse:expr $(=> $parse_in:expr)?;)+) => {$(
+    ($($(#[doc = $about:literal])+ $vis:vis $name:ident($value:ty): $what:literal, $several:literal, $form:expr, $parse:expr $(=> $parse_in:expr)?;)+) => {$(
         $(#[doc = $about])+
         #[derive(Clone, Copy, Debug)]
-        pub struct $name;
+        $vis struct $name;
 
         impl $crate::config::ScalarKind for $name {
             type Value = $value;
@@ -46,30 +46,30 @@ macro_rules! scalars {
 
 scalars! {
     /// A length of time. It can be zero.
-    Span(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), duration => parse_canonical_duration::<Span>;
+    pub Span(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), duration => parse_canonical_duration::<Span>;
     /// A length of time that is more than zero.
-    Positive(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), some_duration => parse_canonical_duration::<Positive>;
+    pub Positive(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), some_duration => parse_canonical_duration::<Positive>;
     /// The size limit for the head of an HTTP message.
-    HeadSize(usize): "a size", "sizes", ScalarForm::Number(1 << 10, 1 << 20, units::SIZE), head_size => parse_canonical_head_size;
+    pub HeadSize(usize): "a size", "sizes", ScalarForm::Number(1 << 10, 1 << 20, units::SIZE), head_size => parse_canonical_head_size;
     /// The size of a memory budget.
-    MemorySize(usize): "a size", "sizes", ScalarForm::Number(1 << 20, 1 << 40, units::SIZE), memory_size => parse_canonical_memory_size;
+    pub(crate) MemorySize(usize): "a size", "sizes", ScalarForm::Number(1 << 20, 1 << 40, units::SIZE), memory_size => parse_canonical_memory_size;
     /// The size limit for a body.
-    BodySize(usize): "a size", "sizes", ScalarForm::Number(1, 1 << 30, units::SIZE), body_size => parse_canonical_body_size;
+    pub BodySize(usize): "a size", "sizes", ScalarForm::Number(1, 1 << 30, units::SIZE), body_size => parse_canonical_body_size;
     /// A whole number from 1 to 1000000.
-    Count(usize): "a number", "numbers", ScalarForm::Number(1, 1_000_000, "[0-9]+"), count;
+    pub Count(usize): "a number", "numbers", ScalarForm::Number(1, 1_000_000, "[0-9]+"), count;
     /// `true` or `false`.
-    Flag(bool): "true or false", "flags", ScalarForm::OneOf(&["true", "false"]), flag => clean::<Flag>;
+    pub Flag(bool): "true or false", "flags", ScalarForm::OneOf(&["true", "false"]), flag => clean::<Flag>;
     /// An address to listen at.
-    Bind(SocketAddr): "IP:PORT", "addresses", ScalarForm::Like("[^ ]*:[0-9]+"), bind => parse_canonical_bind;
+    pub Bind(SocketAddr): "IP:PORT", "addresses", ScalarForm::Like("[^ ]*:[0-9]+"), bind => parse_canonical_bind;
     /// A name that goes into metrics and logs.
-    Name(String): "a name", "names", ScalarForm::Text, name;
+    pub Name(String): "a name", "names", ScalarForm::Text, name;
     /// A text that is not empty.
-    Text(String): "a text", "texts", ScalarForm::Text, text;
+    pub Text(String): "a text", "texts", ScalarForm::Text, text;
     /// The path of a file.
-    File(PathBuf): "a file", "files", ScalarForm::Text, |path| text(path).map(PathBuf::from)
+    pub File(PathBuf): "a file", "files", ScalarForm::Text, |path| text(path).map(PathBuf::from)
         => |reader, item, path| reader.file(item, File::parse(path)?);
     /// The path of a folder.
-    Folder(PathBuf): "a folder", "folders", ScalarForm::Text, |path| text(path).map(PathBuf::from);
+    pub(crate) Folder(PathBuf): "a folder", "folders", ScalarForm::Text, |path| text(path).map(PathBuf::from);
 }
 
 /// A flag that can only be `true`. Instead of `false`, the user leaves the key out.
@@ -158,7 +158,7 @@ fn duration(text: &str) -> Result<Duration, String> {
 
 /// Writes a duration so that [`duration`] can read it.
 #[must_use]
-pub fn show_duration(duration: Duration) -> String {
+pub(crate) fn show_duration(duration: Duration) -> String {
     match duration.as_millis() {
         ms if ms % 1000 == 0 => format!("{}s", ms / 1000),
         ms => format!("{ms}ms"),
@@ -169,7 +169,7 @@ pub fn show_duration(duration: Duration) -> String {
 ///
 /// # Errors
 /// The text is invalid or zero. The message says how to correct it.
-pub fn some_duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn some_duration(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err(format!("{text:?} must be more than zero")),
         some => Ok(some),
@@ -259,7 +259,7 @@ fn text(text: &str) -> Result<String, String> {
 
 /// A whole number without sign, spaces or leading zeros.
 #[must_use]
-pub fn whole(text: &str) -> Option<u64> {
+pub(crate) fn whole(text: &str) -> Option<u64> {
     let number: u64 = text.parse().ok()?;
     (number.to_string() == text).then_some(number)
 }

@@ -10,7 +10,7 @@ use super::tree::YamlValue;
 use crate::decide::rules::{AnyRule, ShadowingRules, earlier_overlaps};
 
 /// A kind of single value whose valid texts can still deserve a warning.
-pub trait Lint: ScalarKind {
+pub(crate) trait Lint: ScalarKind {
     /// A warning that says why a valid text is suspicious, and what to write instead.
     fn warning(text: &str) -> Option<String>;
 }

@@ -7,9 +7,9 @@
 //! - [`owner`] and [`membership`] coordinate gates that share a ledger: with one active gate, and with all gates active.
 //! - [`proof`] decides how long a raise waits for an old session at the store.
 
-pub mod fence;
-pub mod membership;
-pub mod owner;
-pub mod proof;
+pub(crate) mod fence;
+pub(crate) mod membership;
+pub(crate) mod owner;
+pub(crate) mod proof;
 pub(crate) mod resource;
 pub mod rules;

@@ -52,12 +52,12 @@ impl ExplainQuery {
 
 /// The output of `explain`. Each finding is one line that begins with a label.
 #[derive(Clone, Debug, Default)]
-pub struct ExplainOutput(pub String);
+pub(crate) struct ExplainOutput(pub(crate) String);
 
 impl ExplainOutput {
     /// Begins the output with the lines that describe this listener.
     #[must_use]
-    pub fn about(listener: &ListenerConfig) -> ExplainOutput {
+    pub(crate) fn about(listener: &ListenerConfig) -> ExplainOutput {
         let mut lines = ExplainOutput::default();
         let summary = format!("{} ({} to {})", listener.name, listener.bind, listener.upstream);
         lines.add("listener", &summary);
@@ -75,7 +75,7 @@ impl ExplainOutput {
     }
 
     /// Adds the resources and tokens of a session. `unread` is a token that the rule could not read.
-    pub fn add_claims(&mut self, scratch: &RuleScratch, unread: Option<&str>) {
+    pub(crate) fn add_claims(&mut self, scratch: &RuleScratch, unread: Option<&str>) {
         for claim in scratch.claims.all() {
             let token = claim
                 .token
@@ -112,7 +112,7 @@ impl ExplainOutput {
 
     /// Adds whether the client may use the gate's credentials. Returns false if its address is refused. A query has no
     /// client certificate, so the output only mentions that one is needed.
-    pub fn add_client(&mut self, allow: Option<&ClientAllowlist>, from: IpAddr) -> bool {
+    pub(crate) fn add_client(&mut self, allow: Option<&ClientAllowlist>, from: IpAddr) -> bool {
         let Some(allow) = allow else { return true };
         let is_allowed = allow.fits_address(from);
         if !is_allowed {
@@ -170,7 +170,7 @@ impl ExplainOutput {
     }
 
     /// Adds a finding.
-    pub fn add(&mut self, label: &str, text: &str) {
+    pub(crate) fn add(&mut self, label: &str, text: &str) {
         let _ = writeln!(self.0, "{label:<10}{text}");
     }
 }

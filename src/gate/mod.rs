@@ -41,14 +41,13 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-pub(crate) use self::erased::SettingsParser;
-pub use self::erased::{AnyGate, AnySettings, CoreListener};
-pub(crate) use self::explain::VerdictUnit;
-pub use self::explain::{ExplainOutput, ExplainQuery};
+pub(crate) use self::erased::{AnyGate, AnySettings, CoreListener, SettingsParser};
+pub use self::explain::ExplainQuery;
+pub(crate) use self::explain::{ExplainOutput, VerdictUnit};
 pub(crate) use self::login::{LoginFailure, READ_ONLY_LOGIN};
-pub use self::origin::{ClientOrigin, read_proxy_header};
+pub(crate) use self::origin::{ClientOrigin, read_proxy_header};
 pub(crate) use self::other_host::RefusedHost;
-pub use self::phase::ListenerPhase;
+pub(crate) use self::phase::ListenerPhase;
 pub(crate) use self::session_state::{HeldToken, HolderKey, SessionState, TrackedSession};
 use self::sessions::OpenSessions;
 pub(crate) use self::sessions::{OUTDATED_SESSION_MESSAGE, OpenSession};
@@ -83,16 +82,16 @@ pub type ProtocolTableEntry = ProtocolEntry<Box<dyn AnySettings>>;
 #[derive(Clone, Debug)]
 pub struct GateContext {
     /// Whether the listener still takes requests.
-    pub phase: Arc<ListenerPhase>,
+    pub(crate) phase: Arc<ListenerPhase>,
     /// The current keeper of the marks. It is replaced when the ownership changes.
-    pub current_keeper: Arc<CurrentKeeper>,
+    pub(crate) current_keeper: Arc<CurrentKeeper>,
     /// The metrics.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
     /// How long a stop may take.
-    pub shutdown_timeout: Duration,
+    pub(crate) shutdown_timeout: Duration,
     /// Requests are fenced only under the names that the present rules give, and not also under those of
     /// earlier rules.
-    pub forget_old_names: bool,
+    pub(crate) forget_old_names: bool,
 }
 
 /// A protocol that listeners can speak.
@@ -429,12 +428,12 @@ impl<P: Protocol> GateOnCore<P> {
 
     /// Whether a new configuration has replaced this gate.
     #[must_use]
-    pub fn is_replaced(&self) -> bool {
+    pub(crate) fn is_replaced(&self) -> bool {
         self.is_replaced.load(Ordering::Relaxed)
     }
 
     /// Completes when a reload replaces this gate. It never completes if that has happened already.
-    pub fn replacing(&self) -> impl Future<Output = ()> {
+    pub(crate) fn replacing(&self) -> impl Future<Output = ()> {
         self.replacing.notified()
     }
 }
@@ -452,7 +451,7 @@ impl<P: Protocol> Clone for CurrentGate<P> {
 impl<P: Protocol> CurrentGate<P> {
     /// Creates a handle whose first gate is `gate`.
     #[must_use]
-    pub fn new(gate: Arc<Gate<P>>) -> CurrentGate<P> {
+    pub(crate) fn new(gate: Arc<Gate<P>>) -> CurrentGate<P> {
         CurrentGate(Arc::new(ArcSwap::new(GateOnCore::new(gate))))
     }
 

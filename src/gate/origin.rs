@@ -12,15 +12,15 @@ use crate::wire::proxy::{self, ProxyAddresses, ProxyHeader};
 #[derive(Clone, Copy, Debug)]
 pub struct ClientOrigin {
     /// The address from which the connection comes.
-    pub peer: SocketAddr,
+    pub(crate) peer: SocketAddr,
     /// The client's address in the PROXY header.
-    pub announced: Option<SocketAddr>,
+    pub(crate) announced: Option<SocketAddr>,
 }
 
 impl ClientOrigin {
     /// A connection from this address, before any PROXY header.
     #[must_use]
-    pub fn at(peer: SocketAddr) -> ClientOrigin {
+    pub(crate) fn at(peer: SocketAddr) -> ClientOrigin {
         ClientOrigin {
             peer,
             announced: None,
@@ -29,27 +29,27 @@ impl ClientOrigin {
 
     /// The address from which the connection comes.
     #[must_use]
-    pub fn peer(&self) -> IpAddr {
+    pub(crate) fn peer(&self) -> IpAddr {
         self.peer.ip().to_canonical()
     }
 
     /// The client's address, for logs. The rules use [`ClientOrigin::peer`], because a PROXY header proves nothing.
     #[must_use]
-    pub fn client(&self) -> IpAddr {
+    pub(crate) fn client(&self) -> IpAddr {
         self.announced
             .map_or(self.peer(), |announced| announced.ip().to_canonical())
     }
 
     /// The address of a proxy that connects for the client.
     #[must_use]
-    pub fn via(&self) -> Option<IpAddr> {
+    pub(crate) fn via(&self) -> Option<IpAddr> {
         Some(self.peer()).filter(|peer| *peer != self.client())
     }
 }
 
 /// Reads the PROXY header and no byte more, because the following bytes may belong to the TLS handshake.
 /// `Err(None)` means that the client has disconnected.
-pub async fn read_proxy_header(
+pub(crate) async fn read_proxy_header(
     socket: &TcpStream,
     max: usize,
     header: &mut Vec<u8>,

@@ -49,7 +49,7 @@ impl ListenerPhase {
 
     /// From now on each connection is closed with its next response, where the protocol can announce that.
     /// Requests are still taken.
-    pub fn drain(&self) {
+    pub(crate) fn drain(&self) {
         self.draining.store(true, Ordering::SeqCst);
         self.changed.notify_waiters();
     }
@@ -62,7 +62,7 @@ impl ListenerPhase {
     }
 
     /// From now on no new request is begun. Requests in flight are finished.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let ms = u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX - 1);
         self.closed_ms.store(ms + 1, Ordering::SeqCst);
         self.drain();
@@ -94,7 +94,7 @@ impl ListenerPhase {
 
     /// Whether connections are closed with their next response.
     #[must_use]
-    pub fn is_draining(&self) -> bool {
+    pub(crate) fn is_draining(&self) -> bool {
         self.draining.load(Ordering::SeqCst)
     }
 
@@ -106,7 +106,7 @@ impl ListenerPhase {
 
     /// When the listener closed. `None` while it is open.
     #[must_use]
-    pub fn closed_at(&self) -> Option<Instant> {
+    pub(crate) fn closed_at(&self) -> Option<Instant> {
         match self.closed_ms.load(Ordering::SeqCst) {
             0 => None,
             ms => Some(self.created + Duration::from_millis(ms - 1)),
@@ -119,12 +119,12 @@ impl ListenerPhase {
     }
 
     /// Completes at [`ListenerPhase::close`]. Call it before reading the state, or a close in between is missed.
-    pub fn closing(&self) -> Notified<'_> {
+    pub(crate) fn closing(&self) -> Notified<'_> {
         self.closing.notified()
     }
 
     /// Waits for [`ListenerPhase::close`].
-    pub async fn closed(&self) {
+    pub(crate) async fn closed(&self) {
         self.until(ListenerPhase::is_closed).await;
     }
 

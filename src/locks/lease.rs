@@ -11,7 +11,7 @@ use crate::base::Moment;
 
 /// A lock's lease, as its holder knows it.
 #[derive(Clone, Copy, Debug)]
-pub struct Lease {
+pub(crate) struct Lease {
     ttl: Duration,
     grace: Duration,
     /// The time from one renewal to the next.
@@ -32,7 +32,7 @@ struct CommandTtl {
 
 /// What the holder of a lease does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LeaseAction {
+pub(crate) enum LeaseAction {
     /// The holder does nothing for this time.
     Wait(Duration),
     /// The holder renews the lease.
@@ -47,7 +47,7 @@ impl Lease {
     ///
     /// # Errors
     /// `ttl` is out of range, or `grace` is too long for it.
-    pub fn new(ttl: Duration, grace: Option<Duration>) -> Result<Lease, String> {
+    pub(crate) fn new(ttl: Duration, grace: Option<Duration>) -> Result<Lease, String> {
         if !(TTL_MIN..=TTL_MAX).contains(&ttl) {
             return Err(format!("--ttl {ttl:?} is not from {TTL_MIN:?} to {TTL_MAX:?}"));
         }
@@ -115,7 +115,7 @@ impl Lease {
 
     /// What the holder does at this moment.
     #[must_use]
-    pub fn next_action(&self, now: Moment) -> LeaseAction {
+    pub(crate) fn next_action(&self, now: Moment) -> LeaseAction {
         let renew_at = self.sent_at.plus(self.renewal_interval);
         if now >= self.end_at() {
             LeaseAction::End
@@ -128,13 +128,13 @@ impl Lease {
 
     /// When the holder tells the job to end, unless the lease is renewed before.
     #[must_use]
-    pub fn end_at(&self) -> Moment {
+    pub(crate) fn end_at(&self) -> Moment {
         self.sent_at.plus(self.ttl - self.margin() - self.grace)
     }
 
     /// When all processes of the job must have ended.
     #[must_use]
-    pub fn kill_at(&self) -> Moment {
+    pub(crate) fn kill_at(&self) -> Moment {
         self.sent_at.plus(self.ttl - self.margin())
     }
 

@@ -41,20 +41,19 @@ use async_trait::async_trait;
 
 pub(crate) use self::election::{Candidacy, ElectionFollower, IdentityError, IdentityPattern};
 pub(crate) use self::holder::{HolderSince, LockHolder};
-pub use self::lease::{Lease, LeaseAction};
+pub(crate) use self::lease::{Lease, LeaseAction};
 pub(crate) use self::mysql::MysqlFacts;
 pub(crate) use self::naming::LockRank;
 use self::naming::NamingRule;
-pub use self::observer::{LockChanges, LockObserver, LockState};
+pub use self::observer::LockState;
+pub(crate) use self::observer::{LockChanges, LockObserver};
 pub(crate) use self::open_error::OpenLockError;
 pub(crate) use self::opening::{LockRequest, OpenedLock, follow, open_named};
 pub(crate) use self::password::named_file;
 pub(crate) use self::postgres::is_direct_service as is_direct_postgres_service;
 pub(crate) use self::recorder::RunRecorder;
-pub(crate) use self::redis::sentinel_service;
-pub(crate) use self::redis::{RedisDatabase, redis_database};
-pub(crate) use self::runs::StoredRuns;
-pub(crate) use self::runs::{JobRun, RunsError};
+pub(crate) use self::redis::{RedisDatabase, redis_database, sentinel_service};
+pub(crate) use self::runs::{JobRun, RunsError, StoredRuns};
 pub(crate) use self::status::{LockStatus, RunHistory};
 pub(crate) use self::wait_reason::{AcquireProgress, WaitReason};
 use crate::base::url::{UrlParts, UrlRedactor};
@@ -122,16 +121,16 @@ pub(crate) trait LockClient {
 }
 
 /// The boxed future of a call to a lock service.
-pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, LockError>> + 'a>>;
+pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, LockError>> + 'a>>;
 
 /// The result of acquiring a lock: the token, and the start of the lease.
 #[derive(Clone, Copy, Debug)]
-pub struct Grant {
+pub(crate) struct Grant {
     /// The lock's token for this holder.
-    pub token: LockToken,
+    pub(crate) token: LockToken,
     /// When the client sent the request that began the lease, on the clock of [`crate::base::clock::boot_now`].
     /// The lease lasts for its whole ttl from then on.
-    pub sent_at: Moment,
+    pub(crate) sent_at: Moment,
 }
 
 impl Grant {
@@ -153,7 +152,7 @@ pub struct LockToken {
 impl LockToken {
     /// The token for a rule that has this format. `None` if tokens of the two formats can't be compared.
     #[must_use]
-    pub fn as_token(self, format: TokenFormat) -> Option<Token> {
+    pub(crate) fn as_token(self, format: TokenFormat) -> Option<Token> {
         self.format.same_kind(format).then_some(self.token)
     }
 
@@ -273,7 +272,7 @@ pub struct ServiceUrl {
     /// A password that overrides those in the URL and in the environment.
     pub password: Option<Secret>,
     /// The format of the service's tokens. `None` for `exec:`, where the command decides it.
-    pub format: Option<TokenFormat>,
+    pub(crate) format: Option<TokenFormat>,
 }
 
 impl ServiceUrl {

@@ -4,5 +4,5 @@
 //! follows the lock services, to learn which holders are gone and which tokens are valid.
 
 pub mod keeper;
-pub mod ledger;
-pub mod watcher;
+pub(crate) mod ledger;
+pub(crate) mod watcher;

@@ -14,7 +14,7 @@ use crate::base::ByteBuf;
 
 /// A stream, and bytes that were read from it before.
 #[derive(Debug)]
-pub struct AsyncIoAdapter {
+pub(crate) struct AsyncIoAdapter {
     stream: NetStream,
     inbox: ByteBuf,
 }
@@ -22,7 +22,7 @@ pub struct AsyncIoAdapter {
 impl AsyncIoAdapter {
     /// The reader gets the bytes in `inbox` first.
     #[must_use]
-    pub fn new(stream: NetStream, inbox: ByteBuf) -> AsyncIoAdapter {
+    pub(crate) fn new(stream: NetStream, inbox: ByteBuf) -> AsyncIoAdapter {
         AsyncIoAdapter { stream, inbox }
     }
 
@@ -33,7 +33,7 @@ impl AsyncIoAdapter {
 
     /// Returns the stream. Buffered bytes that the reader has not taken are discarded.
     #[must_use]
-    pub fn into_stream(self) -> NetStream {
+    pub(crate) fn into_stream(self) -> NetStream {
         self.stream
     }
 }

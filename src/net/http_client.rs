@@ -18,7 +18,7 @@ use crate::base::ByteBuf;
 ///
 /// # Errors
 /// The connection broke, the response is not HTTP, or it has more than `bytes_max` bytes.
-pub async fn send_request(
+pub(crate) async fn send_request(
     stream: NetStream,
     request: Request<Full<Bytes>>,
     bytes_max: usize,

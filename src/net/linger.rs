@@ -16,12 +16,12 @@ const LINGER_MAX: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Closes the connection once the client has ended its side too, or after 30 s.
-pub async fn close(stream: NetStream, alarm: &mut DeadlineTimer) {
+pub(crate) async fn close(stream: NetStream, alarm: &mut DeadlineTimer) {
     close_within(stream, alarm, LINGER_MAX).await;
 }
 
 /// Like [`close`], but waits no longer than `total`.
-pub async fn close_within(mut stream: NetStream, alarm: &mut DeadlineTimer, total: Duration) {
+pub(crate) async fn close_within(mut stream: NetStream, alarm: &mut DeadlineTimer, total: Duration) {
     if stream.end_writes().is_err() {
         return;
     }

@@ -8,7 +8,7 @@ pub(crate) mod command;
 mod dial;
 mod duplex;
 mod http_client;
-pub mod linger;
+pub(crate) mod linger;
 pub(crate) mod race;
 mod slow_reader;
 mod splice_pipe;
@@ -36,22 +36,19 @@ use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
 
 pub(crate) use self::dial::{dial, dial_to_send, dial_with};
-pub use self::duplex::AsyncIoAdapter;
-pub(crate) use self::http_client::HttpClient;
-pub use self::http_client::send_request;
+pub(crate) use self::duplex::AsyncIoAdapter;
+pub(crate) use self::http_client::{HttpClient, send_request};
 pub(crate) use self::slow_reader::SlowReader;
-pub use self::splice_pipe::{SplicePipe, limit_splice_pipes};
+pub(crate) use self::splice_pipe::{SplicePipe, limit_splice_pipes};
 pub(crate) use self::tcp_info::TcpInfo;
 pub use self::timer::DeadlineTimer;
+pub use self::tls::WatchedFiles;
 pub(crate) use self::tls::{
-    CertRules, CertVerifier, PROVIDER, VerifyLevel, as_libpq, names, system_authorities,
-};
-pub use self::tls::{
-    ClientTls, ClientTlsFiles, FileContents, FromFiles, RefreshOutcome, ServerTls, ServerTlsFiles,
-    TlsFileError, WatchedFiles,
+    CertRules, CertVerifier, ClientTls, ClientTlsFiles, FileContents, FromFiles, PROVIDER, RefreshOutcome,
+    ServerTls, ServerTlsFiles, TlsFileError, VerifyLevel, as_libpq, names, system_authorities,
 };
 pub(crate) use self::tls_failure::{FailureSlot, TlsFailure};
-pub use self::tls_session::TlsSession;
+pub(crate) use self::tls_session::TlsSession;
 use self::window::ReceiveWindow;
 use crate::base::buf::BUF_MAX;
 use crate::base::{ByteBuf, ClientCert};
@@ -79,19 +76,19 @@ enum StreamTransport {
 impl NetStream {
     /// Over TCP.
     #[must_use]
-    pub fn tcp(socket: TcpStream) -> NetStream {
+    pub(crate) fn tcp(socket: TcpStream) -> NetStream {
         NetStream::of(StreamTransport::Tcp(socket))
     }
 
     /// Over a Unix socket.
     #[must_use]
-    pub fn unix(socket: UnixStream) -> NetStream {
+    pub(crate) fn unix(socket: UnixStream) -> NetStream {
         NetStream::of(StreamTransport::Unix(socket))
     }
 
     /// TLS over TCP.
     #[must_use]
-    pub fn tls(session: TlsSession) -> NetStream {
+    pub(crate) fn tls(session: TlsSession) -> NetStream {
         NetStream::of(StreamTransport::Tls(Box::new(session)))
     }
 
@@ -101,7 +98,7 @@ impl NetStream {
 
     /// The state of TLS; `None` without TLS.
     #[must_use]
-    pub fn secured(&self) -> Option<&rustls::CommonState> {
+    pub(crate) fn secured(&self) -> Option<&rustls::CommonState> {
         match &self.io {
             StreamTransport::Tls(session) => Some(session.state()),
             StreamTransport::Tcp(_) | StreamTransport::Unix(_) => None,
@@ -110,7 +107,7 @@ impl NetStream {
 
     /// The names in the peer's certificate, which was verified; `None` if the peer has shown none.
     #[must_use]
-    pub fn peer_names(&self) -> Option<ClientCert> {
+    pub(crate) fn peer_names(&self) -> Option<ClientCert> {
         let chain = self.secured()?.peer_certificates()?;
         chain.first().map(tls::names)
     }
@@ -120,7 +117,7 @@ impl NetStream {
     ///
     /// # Errors
     /// As [`NetStream::try_read`], without `WouldBlock`.
-    pub async fn read(&mut self, buf: &mut ByteBuf) -> io::Result<usize> {
+    pub(crate) async fn read(&mut self, buf: &mut ByteBuf) -> io::Result<usize> {
         loop {
             match self.try_read(buf, usize::MAX) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -136,7 +133,7 @@ impl NetStream {
     ///
     /// # Errors
     /// Those of the socket, and `UnexpectedEof` if the peer ends its side before.
-    pub async fn fill<'b>(&mut self, buf: &'b mut ByteBuf, len: usize) -> io::Result<&'b [u8]> {
+    pub(crate) async fn fill<'b>(&mut self, buf: &'b mut ByteBuf, len: usize) -> io::Result<&'b [u8]> {
         while buf.len() < len {
             poll_fn(|cx| self.poll_read_ready(cx)).await;
             match self.try_read(buf, len - buf.len()) {
@@ -153,7 +150,7 @@ impl NetStream {
     ///
     /// # Errors
     /// Those of the socket.
-    pub async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    pub(crate) async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             poll_fn(|cx| self.poll_write_ready(cx)).await;
             match self.try_write(bytes) {
@@ -182,7 +179,7 @@ impl NetStream {
     }
 
     /// Waits for the peer's next byte, and tells whether it begins a TLS handshake. The byte is not read.
-    pub async fn begins_with_tls(&self) -> bool {
+    pub(crate) async fn begins_with_tls(&self) -> bool {
         let (StreamTransport::Tcp(socket), mut first) = (&self.io, [0]) else {
             return false;
         };
@@ -198,7 +195,7 @@ impl NetStream {
 
     /// The socket of a plain TCP connection, to start TLS on it.
     #[must_use]
-    pub fn into_tcp(self) -> Option<TcpStream> {
+    pub(crate) fn into_tcp(self) -> Option<TcpStream> {
         match self.io {
             StreamTransport::Tcp(socket) => Some(socket),
             StreamTransport::Unix(_) | StreamTransport::Tls(_) => None,
@@ -207,7 +204,7 @@ impl NetStream {
 
     /// The peer's address; `None` for a Unix socket.
     #[must_use]
-    pub fn peer_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn peer_address(&self) -> Option<SocketAddr> {
         self.tcp_socket()?.peer_addr().ok()
     }
 
@@ -227,7 +224,7 @@ impl NetStream {
     /// # Errors
     /// Those of the socket, `WouldBlock` among them. `UnexpectedEof` if TLS ends without `close_notify`, because an
     /// attacker may have truncated the stream.
-    pub fn try_read(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
+    pub(crate) fn try_read(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
         match &mut self.io {
             StreamTransport::Tcp(socket) => {
                 let (end, room) = buf.room(BUF_MAX);
@@ -247,7 +244,7 @@ impl NetStream {
     ///
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
-    pub fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+    pub(crate) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let window = self.window.as_deref();
         match &mut self.io {
             StreamTransport::Tcp(socket) => ReceiveWindow::send(window, socket, bytes.len(), |len| {
@@ -270,7 +267,7 @@ impl NetStream {
     /// Waits until the client has left, without reading what it has sent. A reset shows that at once. A client
     /// that has only half-closed may still wait for a response, so it counts as gone only after
     /// [`HALF_CLOSED_MAX`].
-    pub async fn left(&self) {
+    pub(crate) async fn left(&self) {
         let Some(socket) = self.tcp_socket() else {
             return pending().await;
         };
@@ -289,7 +286,7 @@ impl NetStream {
 
     /// Waits until the connection is broken, for example by the peer's reset. An end of the peer's side does
     /// not count, and what the peer has sent is not read.
-    pub async fn broken(&self) {
+    pub(crate) async fn broken(&self) {
         let Some(socket) = self.tcp_socket() else {
             return pending().await;
         };
@@ -313,7 +310,7 @@ impl NetStream {
     /// TLS record. The next write must begin with exactly these bytes, or nothing more can be sent on this
     /// connection.
     #[must_use]
-    pub fn sealed(&self) -> usize {
+    pub(crate) fn sealed(&self) -> usize {
         match &self.io {
             StreamTransport::Tls(session) => session.sealed(),
             StreamTransport::Tcp(_) | StreamTransport::Unix(_) => 0,
@@ -332,7 +329,7 @@ impl NetStream {
 
     /// Whether nothing has arrived since the last read: neither bytes nor an end of stream. It costs a system call only
     /// with `ask_kernel`.
-    pub fn is_silent(&mut self, ask_kernel: bool) -> bool {
+    pub(crate) fn is_silent(&mut self, ask_kernel: bool) -> bool {
         let read = match &mut self.io {
             StreamTransport::Tcp(socket) => socket.try_read(&mut [0]),
             StreamTransport::Unix(socket) => socket.try_read(&mut [0]),
@@ -347,7 +344,7 @@ impl NetStream {
     ///
     /// # Errors
     /// Those of the socket: then the peer sees a reset.
-    pub fn end_writes(&mut self) -> io::Result<()> {
+    pub(crate) fn end_writes(&mut self) -> io::Result<()> {
         if let StreamTransport::Tls(session) = &mut self.io {
             session.send_close_notify();
         }
@@ -358,7 +355,7 @@ impl NetStream {
     ///
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
-    pub fn try_discard(&mut self, waste: &mut Vec<u8>) -> io::Result<usize> {
+    pub(crate) fn try_discard(&mut self, waste: &mut Vec<u8>) -> io::Result<usize> {
         waste.clear();
         match &self.io {
             StreamTransport::Tcp(socket) => socket.try_read_buf(waste),
@@ -368,7 +365,7 @@ impl NetStream {
     }
 
     /// Ready if [`NetStream::try_discard`] would give something.
-    pub fn poll_discard_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_discard_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
         match &self.io {
             StreamTransport::Tls(session) => session.socket().poll_read_ready(cx).map(drop),
             StreamTransport::Tcp(_) | StreamTransport::Unix(_) => self.poll_read_ready(cx),
@@ -377,32 +374,32 @@ impl NetStream {
 
     /// Marks the connection as idle between two requests, or as busy. Dropping an idle connection closes it
     /// gracefully, with `close_notify` under TLS.
-    pub fn rest(&mut self, resting: bool) {
+    pub(crate) fn rest(&mut self, resting: bool) {
         if let StreamTransport::Tls(session) = &mut self.io {
             session.rest(resting);
         }
     }
 
     /// Closes gracefully. Under TLS, `close_notify` tells the peer that it has got everything.
-    pub fn close(mut self) {
+    pub(crate) fn close(mut self) {
         if let StreamTransport::Tls(session) = &mut self.io {
             session.send_close_notify();
         }
     }
 
     /// Undoes [`NetStream::reset_on_drop`]: from now on, dropping the stream closes it gracefully.
-    pub fn forgive(&self) {
+    pub(crate) fn forgive(&self) {
         self.set_linger(None);
     }
 
     /// From now on, dropping the stream resets the connection. So does the death of the process.
-    pub fn reset_on_drop(&mut self) {
+    pub(crate) fn reset_on_drop(&mut self) {
         self.set_linger(Some(Duration::ZERO));
     }
 
     /// Resets the connection at once. The peer sees that its data may be incomplete, and the kernel sends no
     /// queued bytes.
-    pub fn reset(mut self) {
+    pub(crate) fn reset(mut self) {
         self.reset_on_drop();
     }
 
@@ -413,7 +410,7 @@ impl NetStream {
     }
 
     /// Turns TCP keepalive on. A peer that has vanished without closing is then detected after two minutes.
-    pub fn keep_alive(&self) {
+    pub(crate) fn keep_alive(&self) {
         self.probe_when_idle(Duration::from_secs(60), Duration::from_secs(15));
     }
 

@@ -31,13 +31,13 @@ thread_local! {
 }
 
 /// Limits the number of pipes, so that the process has enough open files for connections.
-pub fn limit_splice_pipes(pipes_max: usize) {
+pub(crate) fn limit_splice_pipes(pipes_max: usize) {
     PIPES_MAX.store(pipes_max, Ordering::Relaxed);
 }
 
 /// A pipe, and how many bytes are in it.
 #[derive(Debug)]
-pub struct SplicePipe {
+pub(crate) struct SplicePipe {
     _permit: PipePermit,
     read_end: OwnedFd,
     write_end: OwnedFd,
@@ -48,7 +48,7 @@ impl SplicePipe {
     /// A pipe between these two. `None` if one of them is not plain TCP, or if the system has no pipe that is
     /// large enough.
     #[must_use]
-    pub fn between(from: &NetStream, to: &NetStream) -> Option<SplicePipe> {
+    pub(crate) fn between(from: &NetStream, to: &NetStream) -> Option<SplicePipe> {
         let (StreamTransport::Tcp(_), StreamTransport::Tcp(_)) = (&from.io, &to.io) else {
             return None;
         };
@@ -68,7 +68,7 @@ impl SplicePipe {
     }
 
     /// Keeps the pipe for another stream of this thread, if it is empty.
-    pub fn give_back(self) {
+    pub(crate) fn give_back(self) {
         PIPE_POOL.with_borrow_mut(|spare| {
             if self.is_empty() && spare.len() < POOLED_PIPES_MAX {
                 spare.push(self);
@@ -77,13 +77,13 @@ impl SplicePipe {
     }
 
     /// Closes the spare pipes of this thread.
-    pub fn close_spare() {
+    pub(crate) fn close_spare() {
         PIPE_POOL.with_borrow_mut(Vec::clear);
     }
 
     /// Whether nothing is in it.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.buffered_len == 0
     }
 
@@ -92,7 +92,7 @@ impl SplicePipe {
     ///
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
-    pub fn fill(&mut self, from: &NetStream, max: usize) -> io::Result<usize> {
+    pub(crate) fn fill(&mut self, from: &NetStream, max: usize) -> io::Result<usize> {
         debug_assert!(self.is_empty(), "a full pipe can't be told from a silent peer");
         let read = try_splice(from, Interest::READABLE, |socket| {
             let max = PIPE_BYTES.min(max);
@@ -114,7 +114,7 @@ impl SplicePipe {
     ///
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
-    pub fn pour(&mut self, to: &NetStream) -> io::Result<usize> {
+    pub(crate) fn pour(&mut self, to: &NetStream) -> io::Result<usize> {
         let socket = to.tcp_socket().ok_or(io::ErrorKind::Unsupported)?;
         let taken = ReceiveWindow::send(to.window.as_deref(), socket, self.buffered_len, |len| {
             try_splice(to, Interest::WRITABLE, |socket| {

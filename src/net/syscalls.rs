@@ -8,7 +8,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 /// Appends at most `max` bytes to `bytes`, which must have room for them.
-pub fn recv(socket: &TcpStream, bytes: &mut Vec<u8>, max: usize) -> io::Result<usize> {
+pub(crate) fn recv(socket: &TcpStream, bytes: &mut Vec<u8>, max: usize) -> io::Result<usize> {
     let len = socket.try_io(Interest::READABLE, || {
         let room = &mut bytes.spare_capacity_mut()[..max];
         let ((filled, _), _) = rustix::net::recv(socket, room, RecvFlags::empty())?;
@@ -26,7 +26,7 @@ pub fn recv(socket: &TcpStream, bytes: &mut Vec<u8>, max: usize) -> io::Result<u
 }
 
 /// Sends from the front of `bytes`.
-pub fn send(socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+pub(crate) fn send(socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     socket.try_io(Interest::WRITABLE, || {
         Ok(rustix::net::send(socket, bytes, SendFlags::NOSIGNAL)?)
     })

@@ -8,21 +8,21 @@ use std::time::Duration;
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct TcpInfo {
     /// The connection is neither broken nor over.
-    pub is_alive: bool,
+    pub(crate) is_alive: bool,
     /// Packets that were sent and are not acknowledged.
-    pub unacknowledged: u32,
+    pub(crate) unacknowledged: u32,
     /// Bytes that the peer has acknowledged since the connection began.
-    pub acknowledged: u64,
+    pub(crate) acknowledged: u64,
     /// Bytes that the kernel has taken and has not sent.
-    pub unsent: u32,
+    pub(crate) unsent: u32,
     /// How many probes in a row have got no response.
-    pub probes: u8,
+    pub(crate) probes: u8,
     /// The time since data was last sent.
-    pub since_sent: Duration,
+    pub(crate) since_sent: Duration,
     /// The time since the last acknowledgement arrived.
-    pub since_acknowledged: Duration,
+    pub(crate) since_acknowledged: Duration,
     /// The peer's receive window, which begins after the acknowledged bytes. `None` before Linux 5.4.
-    pub window: Option<u32>,
+    pub(crate) window: Option<u32>,
 }
 
 impl TcpInfo {

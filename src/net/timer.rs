@@ -22,7 +22,7 @@ const FAR_FUTURE: Duration = Duration::from_secs(24 * 3600);
 
 impl DeadlineTimer {
     /// Ready once `deadline` has passed.
-    pub fn poll(&mut self, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
         let waker = (
             cx.waker().data().addr(),
             std::ptr::from_ref(cx.waker().vtable()).addr(),

@@ -31,7 +31,7 @@ const EMPTY_READS_MAX: u32 = 16;
 
 /// A TLS connection after its handshake.
 #[derive(Debug)]
-pub struct TlsSession {
+pub(crate) struct TlsSession {
     socket: TcpStream,
     tls: Connection,
     /// Received ciphertext for which rustls had no room yet.
@@ -64,7 +64,7 @@ impl TlsSession {
     ///
     /// # Errors
     /// Those of the socket, and `InvalidData` where the peer's TLS or certificate is not accepted.
-    pub async fn open(socket: TcpStream, tls: Connection) -> io::Result<TlsSession> {
+    pub(crate) async fn open(socket: TcpStream, tls: Connection) -> io::Result<TlsSession> {
         let mut session = TlsSession {
             socket,
             tls,
@@ -101,15 +101,15 @@ impl TlsSession {
         }
     }
 
-    pub fn state(&self) -> &CommonState {
+    pub(crate) fn state(&self) -> &CommonState {
         &self.tls
     }
 
-    pub fn socket(&self) -> &TcpStream {
+    pub(crate) fn socket(&self) -> &TcpStream {
         &self.socket
     }
 
-    pub fn try_read(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
+    pub(crate) fn try_read(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
         for _ in 0..EMPTY_READS_MAX {
             if self.plaintext_len > 0 {
                 return self.take_plain(buf, max);
@@ -141,15 +141,11 @@ impl TlsSession {
     }
 
     /// See [`super::NetStream::sealed`].
-    pub fn sealed(&self) -> usize {
+    pub(crate) fn sealed(&self) -> usize {
         self.sealed
     }
 
-    pub(super) fn try_write(
-        &mut self,
-        bytes: &[u8],
-        window: Option<&ReceiveWindow>,
-    ) -> io::Result<usize> {
+    pub(super) fn try_write(&mut self, bytes: &[u8], window: Option<&ReceiveWindow>) -> io::Result<usize> {
         if self.sealed == 0 {
             let next = &bytes[..bytes.len().min(SEAL_MAX)];
             self.tls.writer().write_all(next)?;
@@ -171,7 +167,7 @@ impl TlsSession {
 
     /// Like [`TlsSession::try_write`], but accepted bytes may wait here for [`TlsSession::poll_flush`]. Don't use it
     /// for clients' requests, because the caller can't tell when the last byte leaves.
-    pub fn try_buffer(&mut self, bytes: &[u8]) -> io::Result<usize> {
+    pub(crate) fn try_buffer(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.flush()?;
         let taken = bytes.len().min(SEAL_MAX);
         self.tls.writer().write_all(&bytes[..taken])?;
@@ -181,7 +177,7 @@ impl TlsSession {
         }
     }
 
-    pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             match self.flush() {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -192,19 +188,19 @@ impl TlsSession {
         }
     }
 
-    pub fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
         if self.plaintext_len > 0 || !self.incoming_ciphertext.is_empty() || self.got_close_notify {
             return Poll::Ready(());
         }
         self.socket.poll_read_ready(cx).map(drop)
     }
 
-    pub fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.socket.poll_write_ready(cx).map(drop)
     }
 
     /// Whether neither bytes nor an end have come. TLS's own messages (tickets, new keys) don't count.
-    pub fn is_silent(&mut self, ask_kernel: bool) -> bool {
+    pub(crate) fn is_silent(&mut self, ask_kernel: bool) -> bool {
         let source = if ask_kernel {
             ReadinessSource::Kernel
         } else {
@@ -224,12 +220,12 @@ impl TlsSession {
     }
 
     /// See [`super::NetStream::rest`].
-    pub fn rest(&mut self, resting: bool) {
+    pub(crate) fn rest(&mut self, resting: bool) {
         self.is_idle = resting;
     }
 
     /// Sends `close_notify`, if the socket takes it at once. It can't be sent after a partial record.
-    pub fn send_close_notify(&mut self) {
+    pub(crate) fn send_close_notify(&mut self) {
         self.is_idle = false;
         if self.sealed == 0 {
             self.tls.send_close_notify();

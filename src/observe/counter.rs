@@ -8,7 +8,7 @@ use prometheus_client::metrics::counter::{Atomic, Counter};
 use crate::base::per_thread::PerThread;
 
 /// A Prometheus counter with one cell for each thread.
-pub type RequestCounter = Counter<u64, PerThread<AtomicU64>>;
+pub(crate) type RequestCounter = Counter<u64, PerThread<AtomicU64>>;
 
 impl Atomic<u64> for PerThread<AtomicU64> {
     fn inc(&self) -> u64 {

@@ -19,11 +19,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-pub use self::follow::{EventGap, EventSubscriber, SubscriberMessage};
-pub(crate) use self::kinds::UpstreamState;
-pub use self::kinds::{
-    BoundedText, GateEvent, GateEventKind, InDoubtEvent, InstanceRole, LastRaise, RaiseDetails, RaiseSource,
-    RefusalDetails, RefusedEvent, TEXT_BYTES_MAX, UpstreamChange,
+pub(crate) use self::follow::{EventGap, EventSubscriber, SubscriberMessage};
+pub use self::kinds::RaiseSource;
+pub(crate) use self::kinds::{
+    BoundedText, GateEvent, GateEventKind, InDoubtEvent, InstanceRole, LastRaise, RaiseDetails,
+    RefusalDetails, RefusedEvent, TEXT_BYTES_MAX, UpstreamChange, UpstreamState,
 };
 use super::RequestDecision;
 use super::rate_limit::RateWindow;
@@ -37,11 +37,11 @@ pub const REFUSALS_PER_SECOND_MAX: u32 = 100;
 /// How many subscribers there may be at once.
 pub const FOLLOWERS_MAX: usize = 32;
 /// How long events are still kept after the last subscriber has left.
-pub const LINGER: Duration = Duration::from_secs(60);
+pub(crate) const LINGER: Duration = Duration::from_secs(60);
 
 /// The events of this process. A handle: all clones share the same events.
 #[derive(Clone, Debug)]
-pub struct EventBus(Arc<EventBusShared>);
+pub(crate) struct EventBus(Arc<EventBusShared>);
 
 #[derive(Debug)]
 struct EventBusShared {
@@ -96,12 +96,12 @@ impl Default for EventBus {
 impl EventBus {
     /// Whether events are wanted. Check this before you build anything that only an event needs.
     #[must_use]
-    pub fn wanted(&self) -> bool {
+    pub(crate) fn wanted(&self) -> bool {
         self.0.wanted.load(Ordering::Relaxed)
     }
 
     /// Publishes the event that `kind` builds, if events are wanted.
-    pub fn publish(&self, kind: impl FnOnce() -> GateEventKind) {
+    pub(crate) fn publish(&self, kind: impl FnOnce() -> GateEventKind) {
         self.publish_with(&EventRemarks::default(), kind);
     }
 
@@ -136,7 +136,7 @@ impl EventBus {
     }
 
     /// Publishes this instance's new role, and why it has changed. Later subscribers get the latest such event too.
-    pub fn ownership(&self, role: InstanceRole, why: &str) {
+    pub(crate) fn ownership(&self, role: InstanceRole, why: &str) {
         let kind = GateEventKind::Ownership {
             role,
             why: BoundedText::of(why),
@@ -186,11 +186,11 @@ impl EventBus {
 
 /// A position in the events of one run of the process. The subscriber has seen everything up to this position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct EventPosition {
+pub(crate) struct EventPosition {
     /// Identifies the run of the process.
-    pub run: u64,
+    pub(crate) run: u64,
     /// The number of the last event seen.
-    pub sequence: u64,
+    pub(crate) sequence: u64,
 }
 
 impl fmt::Display for EventPosition {

@@ -33,7 +33,7 @@ impl DurationHistogram {
     }
 
     /// Counts the same duration `n` times.
-    pub fn observe_many(&self, took: Duration, n: u64) {
+    pub(crate) fn observe_many(&self, took: Duration, n: u64) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let at = BOUNDS_US.partition_point(|bound| *bound < us);
         let cells = self.0.mine();

@@ -64,7 +64,7 @@ impl LockHealth {
 
     /// Each service that was queried, and why the last query failed, if it did.
     #[must_use]
-    pub fn all(&self) -> BTreeMap<String, Option<String>> {
+    pub(crate) fn all(&self) -> BTreeMap<String, Option<String>> {
         self.errors.lock().clone()
     }
 
@@ -106,7 +106,7 @@ impl LockHealth {
     }
 
     /// Forgets all services, because the configuration has changed.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.up.clear();
         self.went_back.clear();
         self.went_back_evidence.lock().clear();

@@ -17,7 +17,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Registry, reload};
 
-pub use self::line::{LINE_BYTES_MAX, LogStyle, VALUE_BYTES_MAX};
+pub use self::line::LogStyle;
+pub(crate) use self::line::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 use self::writer::{LogTarget, LogWriter, LogWriterState};
 use super::record;
 
@@ -121,17 +122,17 @@ impl RunningLog {
 impl LogHandle {
     /// How many lines could not be written since the start.
     #[must_use]
-    pub fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         self.state.dropped()
     }
 
     /// The next line opens the log file again, as after a rotation.
-    pub fn reopen(&self) {
+    pub(crate) fn reopen(&self) {
         self.state.request_reopen();
     }
 
     /// From now on lines of this level and the more severe ones are written.
-    pub fn set_level(&self, level: LevelFilter) {
+    pub(crate) fn set_level(&self, level: LevelFilter) {
         // Log this warning before the change, because the new level may hide it too.
         if level < LevelFilter::INFO && self.set_level.clone_current() >= Some(LevelFilter::INFO) {
             tracing::warn!("{}", record::QUIET);

@@ -13,12 +13,12 @@ pub mod log;
 mod owner;
 mod progress;
 mod rate_limit;
-pub mod recent;
-pub mod record;
+pub(crate) mod recent;
+pub(crate) mod record;
 mod refusals;
 mod rule_counters;
 pub(crate) mod statement;
-mod tls;
+pub(crate) mod tls;
 mod upstream_health;
 mod upstreams;
 mod warnings;
@@ -35,20 +35,17 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 
 use self::counter::RequestCounter;
 pub(crate) use self::cuts::CutReason;
-pub use self::events::EventBus;
-pub(crate) use self::events::{UpstreamChange, UpstreamState};
+pub(crate) use self::events::{EventBus, UpstreamChange, UpstreamState};
 use self::forgetting::ForgettingMetrics;
-pub use self::histogram::DurationHistogram;
-pub use self::lock_services::LockHealth;
-pub(crate) use self::owner::instance;
-pub use self::owner::{OwnerMetrics, OwnershipChange};
-pub use self::progress::ProgressLine;
-pub use self::rate_limit::LogRateLimiter;
-pub(crate) use self::rate_limit::paced;
+pub(crate) use self::histogram::DurationHistogram;
+pub(crate) use self::lock_services::LockHealth;
+pub(crate) use self::owner::{OwnerMetrics, OwnershipChange, instance};
+pub(crate) use self::progress::ProgressLine;
+pub(crate) use self::rate_limit::{LogRateLimiter, paced};
 use self::recent::RecentActivity;
 use self::refusals::{RaiseLogLimiter, RefusalLogLimiter};
 use self::rule_counters::{RequestsMetric, RuleCounters, RuleCounts, UnfencedWritesMetric};
-pub use self::tls::{NO_LISTENER, TlsFileMetrics, TlsMetrics, TlsSide};
+pub(crate) use self::tls::{NO_LISTENER, TlsFileMetrics, TlsMetrics, TlsSide};
 use self::upstream_health::UpstreamHealth;
 pub(crate) use self::upstream_health::{SlotOccupancy, UpstreamFailures, UpstreamLevels};
 use self::upstreams::UpstreamMetrics;
@@ -58,7 +55,7 @@ use crate::decide::proof::ProbeFinding;
 
 /// What the gate decided about a request: the label `decision` of `fencegate_requests_total`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum RequestDecision {
+pub(crate) enum RequestDecision {
     /// Let through; its token was the highest seen.
     Admitted,
     /// Let through; the request was the first with a new highest token.
@@ -81,7 +78,7 @@ impl RequestDecision {
     /// How a refusal is counted. `None` for a failure of the backend, since that request was counted when it
     /// was admitted.
     #[must_use]
-    pub fn of(reason: Reason) -> Option<RequestDecision> {
+    pub(crate) fn of(reason: Reason) -> Option<RequestDecision> {
         match reason {
             Reason::StaleToken => Some(RequestDecision::Stale),
             Reason::MissingToken => Some(RequestDecision::Missing),
@@ -125,7 +122,7 @@ pub struct DecisionCounters {
 
 impl DecisionCounters {
     /// The name of each decision, and how often it was made.
-    pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         DECISIONS
             .into_iter()
             .map(|(decision, name)| (name, self.counts.get(decision)))
@@ -133,17 +130,17 @@ impl DecisionCounters {
 
     /// How many writes went through without a token.
     #[must_use]
-    pub fn unfenced_writes(&self) -> u64 {
+    pub(crate) fn unfenced_writes(&self) -> u64 {
         self.counts.unfenced()
     }
 
     /// Counts one request.
-    pub fn count(&self, decision: RequestDecision) {
+    pub(crate) fn count(&self, decision: RequestDecision) {
         self.counts.add(decision, 1);
     }
 
     /// Counts `n` requests.
-    pub fn count_many(&self, decision: RequestDecision, n: u64) {
+    pub(crate) fn count_many(&self, decision: RequestDecision, n: u64) {
         self.counts.add(decision, n);
     }
 
@@ -155,7 +152,7 @@ impl DecisionCounters {
 
     /// Counts a request that is refused for this reason. With `observed` the rule only observes, and the
     /// request goes through.
-    pub fn count_refused(&self, reason: Reason, observed: bool) {
+    pub(crate) fn count_refused(&self, reason: Reason, observed: bool) {
         match RequestDecision::of(reason) {
             Some(decision) => self.count(decision),
             None => self.upstream_failures.count(reason),
@@ -167,7 +164,7 @@ impl DecisionCounters {
 
     /// Counts a request that goes through without a token check. With `unfenced_write`, this also calls
     /// [`DecisionCounters::count_unfenced`].
-    pub fn count_free(&self, unfenced_write: bool) {
+    pub(crate) fn count_free(&self, unfenced_write: bool) {
         self.count(RequestDecision::Passed);
         if unfenced_write {
             self.count_unfenced();
@@ -176,7 +173,7 @@ impl DecisionCounters {
 
     /// Counts a write that goes through without a token, either although its rule expects a token, or because no rule
     /// matches it. The request's decision is counted separately.
-    pub fn count_unfenced(&self) {
+    pub(crate) fn count_unfenced(&self) {
         self.counts.add_unfenced(1);
     }
 }
@@ -199,9 +196,9 @@ pub struct Metrics {
     fences: Gauge,
     observed: Gauge,
     /// The time from the arrival of a higher token until it is stored durably and may write.
-    pub drain_seconds: DurationHistogram,
+    pub(crate) drain_seconds: DurationHistogram,
     /// The time of one durable write of marks (the resources' highest tokens), however many marks it has.
-    pub commit_seconds: DurationHistogram,
+    pub(crate) commit_seconds: DurationHistogram,
     /// The time from sending a write's last byte to the end of the backend's response.
     pub upstream_seconds: DurationHistogram,
     /// The metrics of TLS.
@@ -213,9 +210,9 @@ pub struct Metrics {
     upstreams: UpstreamMetrics,
     upstream_health: UpstreamHealth,
     /// The event stream, for its subscribers.
-    pub events: EventBus,
+    pub(crate) events: EventBus,
     /// The latest refusals, and the latest changes of marks.
-    pub recent: RecentActivity,
+    pub(crate) recent: RecentActivity,
     pub(crate) forgetting: ForgettingMetrics,
     /// What stores have answered when the gate asked whether an old session is gone.
     probe_results: Family<MetricLabels<1>, Counter>,
@@ -378,13 +375,13 @@ impl Metrics {
     }
 
     /// Records whether the latest configuration was accepted.
-    pub fn reloaded(&self, successful: bool) {
+    pub(crate) fn reloaded(&self, successful: bool) {
         self.last_reload_successful.set(i64::from(successful));
     }
 
     /// Whether the latest configuration was accepted.
     #[must_use]
-    pub fn last_reload_successful(&self) -> bool {
+    pub(crate) fn last_reload_successful(&self) -> bool {
         self.last_reload_successful.get() == 1
     }
 
@@ -436,7 +433,7 @@ pub enum MetricsFormat {
 impl MetricsFormat {
     /// The value of `Content-Type`.
     #[must_use]
-    pub fn content_type(self) -> &'static str {
+    pub(crate) fn content_type(self) -> &'static str {
         match self {
             MetricsFormat::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
             MetricsFormat::Prometheus => prometheus_text::CONTENT_TYPE,

@@ -17,7 +17,7 @@ pub(crate) fn instance() -> String {
 
 /// A change of an instance's ownership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum OwnershipChange {
+pub(crate) enum OwnershipChange {
     /// The instance became the owner.
     Elected,
     /// The instance could not be sure of its etcd lease any more, and reset the connections of requests in flight.
@@ -81,7 +81,7 @@ impl OwnerMetrics {
     }
 
     /// Counts one change of the ownership.
-    pub fn count(&self, change: OwnershipChange) {
+    pub(crate) fn count(&self, change: OwnershipChange) {
         self.of(change).inc();
     }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 /// A step that is under way. Dropping it removes its line from the terminal.
 #[derive(Debug)]
-pub struct ProgressLine {
+pub(crate) struct ProgressLine {
     done: Arc<AtomicUsize>,
     /// The thread that draws the line. It ends when the sender is dropped.
     drawing: Option<(Sender<()>, JoinHandle<()>)>,
@@ -19,7 +19,7 @@ pub struct ProgressLine {
 impl ProgressLine {
     /// Begins a step. `total` is the number of its items, if that is known.
     #[must_use]
-    pub fn start(step: &'static str, total: Option<usize>) -> ProgressLine {
+    pub(crate) fn start(step: &'static str, total: Option<usize>) -> ProgressLine {
         let done = Arc::new(AtomicUsize::new(0));
         if !stderr().is_terminal() || std::env::var_os("TERM").is_some_and(|term| term == "dumb") {
             return ProgressLine { done, drawing: None };
@@ -32,12 +32,12 @@ impl ProgressLine {
     }
 
     /// Counts one item.
-    pub fn advance(&self) {
+    pub(crate) fn advance(&self) {
         self.advance_by(1);
     }
 
     /// Counts several items.
-    pub fn advance_by(&self, items: usize) {
+    pub(crate) fn advance_by(&self, items: usize) {
         self.done.fetch_add(items, Ordering::Relaxed);
     }
 }

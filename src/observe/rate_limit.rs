@@ -54,19 +54,19 @@ impl RateWindow {
 /// Lets one log line through in a second, and counts the others. Each place in the code that logs such a line
 /// has its own `LogRateLimiter`.
 #[derive(Debug, Default)]
-pub struct LogRateLimiter(Mutex<RateWindow>);
+pub(crate) struct LogRateLimiter(Mutex<RateWindow>);
 
 impl LogRateLimiter {
     /// A limiter that has let no line through yet.
     #[must_use]
-    pub const fn new() -> LogRateLimiter {
+    pub(crate) const fn new() -> LogRateLimiter {
         LogRateLimiter(Mutex::new(RateWindow::new()))
     }
 
     /// The number of lines that were left out since the last one, or `None` if this line is to be left out
     /// too.
     #[must_use]
-    pub fn next(&self) -> Option<u64> {
+    pub(crate) fn next(&self) -> Option<u64> {
         self.at(Instant::now())
     }
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use self::fair::{FairMap, ShareId};
-pub use self::timeline::{HandOver, HandOverCause, MarkTimeline};
+pub(crate) use self::timeline::{HandOver, HandOverCause, MarkTimeline};
 use super::events::{BoundedText, RaiseDetails, RefusalDetails, RefusedEvent};
 use super::statement::{EventRemarks, RaiserInfo};
 use crate::base::clock::wall_ms;
@@ -31,9 +31,9 @@ const TIMELINES_MAX: usize = 4096;
 
 /// The latest refusals and hand-overs of this process.
 #[derive(Debug)]
-pub struct RecentActivity {
+pub(crate) struct RecentActivity {
     /// When the process began, in milliseconds since 1970.
-    pub since_ms: u64,
+    pub(crate) since_ms: u64,
     /// The hasher's key is secret, so a client can't make two entries collide.
     hasher: RandomState,
     refusals: Mutex<FairMap<RepeatedRefusal>>,
@@ -42,30 +42,30 @@ pub struct RecentActivity {
 
 /// Repeated refusals of one client. They agree in rule, reason, resource, token, and the client's self-description.
 #[derive(Clone, Debug)]
-pub struct RepeatedRefusal {
+pub(crate) struct RepeatedRefusal {
     /// Stays the same while the process runs.
-    pub id: u64,
+    pub(crate) id: u64,
     /// How often the client was refused.
-    pub count: u64,
+    pub(crate) count: u64,
     /// The first time, in milliseconds since 1970.
-    pub first_ms: u64,
+    pub(crate) first_ms: u64,
     /// The latest time.
-    pub last_ms: u64,
+    pub(crate) last_ms: u64,
     /// The first of these refusals since the highest token last changed.
-    pub example: Arc<RefusalExample>,
+    pub(crate) example: Arc<RefusalExample>,
     /// The remarks on the latest of them.
-    pub remarks: EventRemarks,
+    pub(crate) remarks: EventRemarks,
 }
 
 /// One refusal that stands for its repetitions.
 #[derive(Debug)]
-pub struct RefusalExample {
+pub(crate) struct RefusalExample {
     /// The refusal, as its event has it.
-    pub refused: RefusedEvent,
+    pub(crate) refused: RefusedEvent,
     /// See [`RefusalDetails::subject`].
-    pub subject: Option<BoundedText>,
+    pub(crate) subject: Option<BoundedText>,
     /// The reason in words.
-    pub detail: BoundedText,
+    pub(crate) detail: BoundedText,
 }
 
 impl Default for RecentActivity {
@@ -152,7 +152,7 @@ impl RecentActivity {
     }
 
     /// Keeps a change of a mark from `before` to `token`.
-    pub fn record_hand_over(
+    pub(crate) fn record_hand_over(
         &self,
         resource: &str,
         token: BoundedText,

@@ -33,7 +33,7 @@ const NAMES_MAX: usize = 256;
 
 /// The refusals that the log has not reported yet.
 #[derive(Debug, Default)]
-pub struct RefusalLogLimiter {
+pub(crate) struct RefusalLogLimiter {
     groups: HashMap<RefusalGroup, RefusalCount>,
     /// The refusals that were written in full in the present second.
     second: RateWindow,
@@ -201,7 +201,7 @@ impl Metrics {
 
     /// Logs how many raises were only counted, and how many refusals for each group whose window is over. To be
     /// called about once a second, and with `all` at the end of the process.
-    pub fn log_repeated_refusals(&self, all: bool) {
+    pub(crate) fn log_repeated_refusals(&self, all: bool) {
         let times = std::mem::take(&mut self.raises.lock().second.left_out);
         if times > 0 {
             tracing::info!(times, "{}", record::RAISED_AGAIN);

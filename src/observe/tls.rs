@@ -20,12 +20,12 @@ pub enum TlsSide {
 }
 
 /// The label `listener` of the admin address. A listener's name is never empty.
-pub const NO_LISTENER: &str = "";
+pub(crate) const NO_LISTENER: &str = "";
 
 impl TlsSide {
     /// The name in metrics and logs.
     #[must_use]
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             TlsSide::Clients => "clients",
             TlsSide::Backend => "backend",
@@ -86,7 +86,7 @@ impl TlsMetrics {
 
     /// The counter of a listener's failed handshakes.
     #[must_use]
-    pub fn handshake_failures(&self, listener: &str) -> Counter {
+    pub(crate) fn handshake_failures(&self, listener: &str) -> Counter {
         let label = ("listener", listener.to_owned());
         self.handshake_failures.get_or_create(&[label]).clone()
     }
@@ -126,7 +126,7 @@ impl TlsFileMetrics {
     }
 
     /// The files have changed and can't be used.
-    pub fn refused(&self) {
+    pub(crate) fn refused(&self) {
         self.successful.set(0);
         self.failures.inc();
     }

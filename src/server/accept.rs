@@ -19,7 +19,7 @@ use crate::observe::paced;
 const BACKLOG: i32 = 1024;
 
 /// Opens a non-blocking listening socket.
-pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     // Without this option, a restart would have to wait until old connections have timed out.
     socket.set_reuse_address(true)?;
@@ -32,7 +32,7 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 /// Accepts connections for the listener that `owner` names. When that becomes `None`, the connections in the
 /// kernel's queue are still served, and then the socket is closed. Each connection holds a permit of `permits` until
 /// it ends. If none is free, new clients wait.
-pub async fn accept(
+pub(crate) async fn accept(
     socket: TcpListener,
     mut owner: watch::Receiver<Option<ListenerId>>,
     cores: WorkerCores,

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// All watched files of a configuration.
 #[derive(Debug)]
-pub struct SecretFileWatcher {
+pub(crate) struct SecretFileWatcher {
     tls: Vec<CertificateFiles>,
     credentials: Vec<CredentialFiles>,
     /// The listeners that check their clients' logins.
@@ -46,7 +46,7 @@ struct CertificateFiles {
 
 impl SecretFileWatcher {
     /// Collects the files that the configuration names.
-    pub fn of(config: &GateConfig, metrics: &Metrics) -> SecretFileWatcher {
+    pub(crate) fn of(config: &GateConfig, metrics: &Metrics) -> SecretFileWatcher {
         let mut all = Vec::new();
         let mut add = |listener: &str, side, watched: Arc<dyn WatchedFiles>| {
             let metrics = metrics.tls.files(listener, side);
@@ -105,7 +105,7 @@ impl SecretFileWatcher {
     }
 
     /// Polls the files until the task is aborted.
-    pub async fn watch(mut self) {
+    pub(crate) async fn watch(mut self) {
         if self.tls.is_empty() && self.credentials.is_empty() && self.with_clients.is_empty() {
             return;
         }

@@ -18,11 +18,11 @@ use crate::net::SplicePipe;
 
 /// Identifies a listener, also across reloads. A number is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct ListenerId(pub usize);
+pub(crate) struct ListenerId(pub(crate) usize);
 
 /// A command for a core.
 #[derive(Debug)]
-pub enum CoreMessage {
+pub(crate) enum CoreMessage {
     /// There is a new listener, with this gate.
     Open(ListenerId, Arc<dyn AnyGate>),
     /// New requests to this listener go to this gate.
@@ -55,7 +55,7 @@ pub enum CoreMessage {
 
 /// All cores of the process.
 #[derive(Clone, Debug)]
-pub struct WorkerCores(Arc<[Arc<WorkerCore>]>);
+pub(crate) struct WorkerCores(Arc<[Arc<WorkerCore>]>);
 
 #[derive(Debug)]
 struct WorkerCore {
@@ -68,7 +68,7 @@ struct WorkerCore {
 
 impl WorkerCores {
     /// Starts a thread for each core of the machine that this process may use.
-    pub fn start() -> io::Result<WorkerCores> {
+    pub(crate) fn start() -> io::Result<WorkerCores> {
         let count = std::thread::available_parallelism().map_or(1, usize::from);
         let mut cores = Vec::new();
         for index in 0..count {
@@ -96,7 +96,7 @@ impl WorkerCores {
     }
 
     /// Hands a connection to the core with the fewest connections.
-    pub fn send_to_least_busy(&self, message: CoreMessage) {
+    pub(crate) fn send_to_least_busy(&self, message: CoreMessage) {
         let core = self
             .0
             .iter()
@@ -110,14 +110,14 @@ impl WorkerCores {
     }
 
     /// Sends a message to every core.
-    pub fn broadcast(&self, message: impl Fn() -> CoreMessage) {
+    pub(crate) fn broadcast(&self, message: impl Fn() -> CoreMessage) {
         for core in self.0.iter() {
             let _ended_already = core.sender.send(message());
         }
     }
 
     /// Waits for a response of every core. False if a core has ended. While a core hangs, this doesn't return.
-    pub async fn are_alive(&self) -> bool {
+    pub(crate) async fn are_alive(&self) -> bool {
         for core in self.0.iter() {
             let (ping, response) = oneshot::channel();
             if core.sender.send(CoreMessage::Ping(ping)).is_err() || response.await.is_err() {
@@ -129,7 +129,7 @@ impl WorkerCores {
 
     /// The number of open connections on all cores.
     #[must_use]
-    pub fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         self.0
             .iter()
             .map(|core| core.connections.load(Ordering::Acquire))
@@ -137,7 +137,7 @@ impl WorkerCores {
     }
 
     /// Waits until every core has ended. Each admitted request is then finished, or known to have lost its response.
-    pub async fn join(&self) {
+    pub(crate) async fn join(&self) {
         for core in self.0.iter() {
             core.ended
                 .acquire()

@@ -10,7 +10,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// Raises the limit on open files as far as the system allows, and returns it. Many systems start a process
 /// with 1024, which is too few.
-pub fn raise_limit() -> io::Result<u64> {
+pub(crate) fn raise_limit() -> io::Result<u64> {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
         limit.current = limit.maximum;
@@ -21,15 +21,15 @@ pub fn raise_limit() -> io::Result<u64> {
 
 /// How many open files each part of the process may have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct FileBudget {
+pub(crate) struct FileBudget {
     /// Connections of clients.
-    pub clients: usize,
+    pub(crate) clients: usize,
     /// Connections to backends.
-    pub backends: usize,
+    pub(crate) backends: usize,
     /// Connections to the admin address.
-    pub admin: usize,
+    pub(crate) admin: usize,
     /// Pipes of the kernel for long streams over plain TCP. Each pipe is two files.
-    pub pipes: usize,
+    pub(crate) pipes: usize,
 }
 
 /// For files that are open for a short time: to read a folder or a certificate, or to resolve a name.
@@ -41,7 +41,7 @@ const PIPES_MAX: usize = 128;
 
 impl FileBudget {
     /// Divides `files_max` files, of which `open` are already open and stay open.
-    pub fn of(files_max: u64, open: usize) -> FileBudget {
+    pub(crate) fn of(files_max: u64, open: usize) -> FileBudget {
         let files_max = usize::try_from(files_max).unwrap_or(usize::MAX).min(FILES_MAX);
         let free = files_max.saturating_sub(open + SHORT_LIVED_FILES);
         let admin = (free / 8).clamp(4, ADMIN_MAX);
@@ -57,7 +57,7 @@ impl FileBudget {
 }
 
 /// How many files are open now.
-pub fn count_open_files() -> usize {
+pub(crate) fn count_open_files() -> usize {
     // Without /proc, assume more files than a start opens.
     std::fs::read_dir("/proc/self/fd").map_or(64, Iterator::count)
 }

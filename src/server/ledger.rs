@@ -29,17 +29,17 @@ use crate::observe::events::InstanceRole;
 use crate::observe::{Metrics, ProgressLine, instance, record};
 
 /// An open ledger.
-pub struct OpenedLedger {
+pub(crate) struct OpenedLedger {
     /// Holds the keeper. With etcd, it is a placeholder until this instance becomes the owner, which may admit writes.
-    pub current_keeper: Arc<CurrentKeeper>,
+    pub(crate) current_keeper: Arc<CurrentKeeper>,
     /// With etcd: the agent, which acquires and renews this instance's lease, and the agent's events.
-    pub shared: Option<(Arc<EtcdAgent>, UnboundedReceiver<OwnershipEvent>)>,
+    pub(crate) shared: Option<(Arc<EtcdAgent>, UnboundedReceiver<OwnershipEvent>)>,
     /// How long the next run has to wait after a crash of this one.
-    pub settle_after: SettleAfter,
+    pub(crate) settle_after: SettleAfter,
 }
 
 /// Closes the ledger once: at the end of the process, or earlier to hand the marks in etcd over to another instance.
-pub struct LedgerCloser {
+pub(crate) struct LedgerCloser {
     current_keeper: Arc<CurrentKeeper>,
     agent: Option<Arc<EtcdAgent>>,
     outcome: Option<Result<(), ServerError>>,
@@ -47,13 +47,13 @@ pub struct LedgerCloser {
 
 impl LedgerCloser {
     /// Whether other instances can own the marks.
-    pub fn is_shared(&self) -> bool {
+    pub(crate) fn is_shared(&self) -> bool {
         self.agent.is_some()
     }
 
     /// Closes a shared ledger, so that another instance takes over while this one still finishes its reads. The keeper
     /// must be sealed, so that no more writes commit. `clean` says that all writes were settled after that.
-    pub fn hand_over(&mut self, clean: bool) {
+    pub(crate) fn hand_over(&mut self, clean: bool) {
         if self.is_shared() && self.outcome.is_none() {
             self.outcome = Some(self.close(clean));
         }
@@ -63,7 +63,7 @@ impl LedgerCloser {
     ///
     /// # Errors
     /// The ledger could not be closed, or the stop was unclean.
-    pub fn finish(mut self) -> Result<(), ServerError> {
+    pub(crate) fn finish(mut self) -> Result<(), ServerError> {
         let clean = self.current_keeper.get().is_settled();
         self.outcome.take().unwrap_or_else(|| self.close(clean))
     }
@@ -88,7 +88,7 @@ impl LedgerCloser {
 
 impl OpenedLedger {
     /// Creates the handle that closes this ledger.
-    pub fn closer(&self) -> LedgerCloser {
+    pub(crate) fn closer(&self) -> LedgerCloser {
         LedgerCloser {
             current_keeper: Arc::clone(&self.current_keeper),
             agent: self.agent(),
@@ -97,14 +97,14 @@ impl OpenedLedger {
     }
 
     /// The agent that manages the ownership, if the marks are in etcd.
-    pub fn agent(&self) -> Option<Arc<EtcdAgent>> {
+    pub(crate) fn agent(&self) -> Option<Arc<EtcdAgent>> {
         self.shared.as_ref().map(|(agent, _)| Arc::clone(agent))
     }
 }
 
 /// How long raises have to wait at the start, because the earlier run may have left writes that still take
 /// effect (S10 in `contributing/design.md`).
-pub fn crash_wait_of(found: RunMarker, settle_after: Duration) -> Duration {
+pub(crate) fn crash_wait_of(found: RunMarker, settle_after: Duration) -> Duration {
     take_over(Some(found), settle_after).hold
 }
 
@@ -113,7 +113,7 @@ pub fn crash_wait_of(found: RunMarker, settle_after: Duration) -> Duration {
 /// # Errors
 /// The ledger is damaged, another process uses it, or its marks can't be compared with the tokens of the
 /// rules. It is no error if etcd can't be reached.
-pub fn open(
+pub(crate) fn open(
     config: &GateConfig,
     on_pause: OnPause,
     metrics: &Arc<Metrics>,
@@ -241,7 +241,7 @@ fn open_etcd(
 }
 
 /// The settings of the ledger in etcd.
-pub fn settings(store: &EtcdLedgerConfig, settle_after: SettleAfter) -> EtcdLedgerSettings {
+pub(crate) fn settings(store: &EtcdLedgerConfig, settle_after: SettleAfter) -> EtcdLedgerSettings {
     let secure = store.endpoints.iter().any(|url| url.starts_with("https://"));
     EtcdLedgerSettings {
         active: store.active,

@@ -24,7 +24,7 @@ use crate::observe::Metrics;
 
 /// All listeners of the process.
 #[derive(Debug)]
-pub struct ListenerSet {
+pub(crate) struct ListenerSet {
     current_keeper: Arc<CurrentKeeper>,
     metrics: Arc<Metrics>,
     cores: WorkerCores,
@@ -77,7 +77,7 @@ struct RetiredGate {
 
 impl ListenerSet {
     /// Creates an empty set.
-    pub fn new(
+    pub(crate) fn new(
         current_keeper: Arc<CurrentKeeper>,
         metrics: Arc<Metrics>,
         cores: WorkerCores,
@@ -99,7 +99,7 @@ impl ListenerSet {
 
     /// Replaces all listeners. Requests under way end with the gate that they began with. Returns the names
     /// of the listeners whose requests are also fenced under earlier names, unless `forget_old_names` is set.
-    pub fn replace(
+    pub(crate) fn replace(
         &mut self,
         all: &[ConfiguredListener],
         new_sockets: NewSockets,
@@ -144,7 +144,7 @@ impl ListenerSet {
 
     /// Ends the sessions under earlier configurations that could bypass the rules of `all`, and returns their number.
     /// `all` are the listeners that were last given to [`ListenerSet::replace`].
-    pub fn end_outdated_sessions(&self, all: &[ConfiguredListener]) -> usize {
+    pub(crate) fn end_outdated_sessions(&self, all: &[ConfiguredListener]) -> usize {
         let end = |retired: &RetiredGate| {
             let latest = self.open.iter().find(|open| open.id == retired.id);
             // The rules of other listeners count only if this listener is gone or has another backend now. Otherwise
@@ -172,7 +172,7 @@ impl ListenerSet {
 
     /// Returns a function that tells whether a retired gate may still have a write under way that the present rules
     /// would assign to other resources.
-    pub fn outdated_writes_check(&self) -> impl Fn() -> bool + Send + use<> {
+    pub(crate) fn outdated_writes_check(&self) -> impl Fn() -> bool + Send + use<> {
         let gates: Vec<_> = self
             .retired
             .iter()
@@ -188,7 +188,7 @@ impl ListenerSet {
 
     /// Waits for the *loose* sessions, in which a store still runs a command that the present rules would fence. The
     /// earlier rules let that command pass. Returns a warning if the wait takes longer than `timeout`.
-    pub async fn wait_for_loose_sessions(&self, timeout: Duration) -> Option<String> {
+    pub(crate) async fn wait_for_loose_sessions(&self, timeout: Duration) -> Option<String> {
         let deadline = Instant::now() + timeout;
         loop {
             let gates = self.retired.iter().filter_map(|retired| retired.gate.upgrade());
@@ -211,7 +211,7 @@ impl ListenerSet {
     ///
     /// # Errors
     /// The process can't listen on an address. Then nothing has changed.
-    pub fn bind_new_addresses(&self, all: &[ConfiguredListener]) -> Result<NewSockets, ServerError> {
+    pub(crate) fn bind_new_addresses(&self, all: &[ConfiguredListener]) -> Result<NewSockets, ServerError> {
         let is_open = |bind: SocketAddr| self.sockets.iter().any(|socket| socket.bind == bind);
         let mut new_sockets = Vec::new();
         for listener in all.iter().map(|configured| &configured.listener) {
@@ -302,36 +302,36 @@ impl ListenerSet {
     }
 
     /// All listeners with their gates.
-    pub fn gates(&self) -> impl Iterator<Item = (Arc<ListenerConfig>, Arc<dyn AnyGate>)> {
+    pub(crate) fn gates(&self) -> impl Iterator<Item = (Arc<ListenerConfig>, Arc<dyn AnyGate>)> {
         self.open
             .iter()
             .map(|open| (Arc::clone(&open.listener), Arc::clone(&open.gate)))
     }
 
     /// Begins a stop: each connection is closed after its response. New connections are still taken.
-    pub fn drain(&self) {
+    pub(crate) fn drain(&self) {
         self.phases().for_each(|phase| phase.drain());
     }
 
     /// Shortens the grace period that sessions get after the listeners close. Call it if they have had time to finish.
-    pub fn shorten_grace(&self) {
+    pub(crate) fn shorten_grace(&self) {
         self.phases().for_each(|phase| phase.shorten_grace());
     }
 
     /// Switches the drain off or on. It is off while a stop waits for long work and serves all clients (`overtime.rs`).
-    pub fn set_draining(&self, is_draining: bool) {
+    pub(crate) fn set_draining(&self, is_draining: bool) {
         for open in &self.open {
             open.phase.set_draining(is_draining);
         }
     }
 
     /// The sessions that a stop may have to wait for.
-    pub fn sessions(&self) -> Vec<Arc<SessionState>> {
+    pub(crate) fn sessions(&self) -> Vec<Arc<SessionState>> {
         self.phases().flat_map(|phase| phase.sessions.open()).collect()
     }
 
     /// Takes no more connections, except those that the kernel has already taken.
-    pub async fn stop_accepting(&mut self) {
+    pub(crate) async fn stop_accepting(&mut self) {
         for socket in &self.sockets {
             let _nobody_left = socket.owner.send(None);
         }
@@ -344,7 +344,7 @@ impl ListenerSet {
     ///
     /// # Errors
     /// The process can't listen on an address.
-    pub fn resume_accepting(&mut self, all: &[ConfiguredListener]) -> Result<(), ServerError> {
+    pub(crate) fn resume_accepting(&mut self, all: &[ConfiguredListener]) -> Result<(), ServerError> {
         if self.sockets.is_empty() {
             let new_sockets = self.bind_new_addresses(all)?;
             self.assign_sockets(new_sockets);
@@ -353,7 +353,7 @@ impl ListenerSet {
     }
 
     /// Stops accepting connections, and then keeps the open ones from beginning another request.
-    pub async fn close(&mut self) {
+    pub(crate) async fn close(&mut self) {
         self.stop_accepting().await;
         self.phases().for_each(|phase| phase.close());
         self.cores.broadcast(|| CoreMessage::Close);

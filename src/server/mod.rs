@@ -17,7 +17,7 @@
 //! 5. Close the ledger, and record there whether all writes were *settled*: whether none of them can still land.
 
 mod accept;
-pub mod admin;
+pub(crate) mod admin;
 mod agreement;
 mod certificates;
 mod core;
@@ -36,7 +36,7 @@ mod overtime;
 mod ownership;
 mod probe;
 mod proof;
-mod reload;
+pub(crate) mod reload;
 mod roles;
 mod rollout;
 mod running;
@@ -55,10 +55,8 @@ use std::time::Duration;
 
 pub(crate) use self::discovery::DiscoveryRecord;
 pub use self::files::outlive_size_limit;
-pub(crate) use self::ledger::check_folder;
-pub use self::ledger::settings;
-pub use self::reload::compare;
-pub(crate) use self::reload::keys_for_restart;
+pub(crate) use self::ledger::{check_folder, settings};
+pub(crate) use self::reload::{compare, keys_for_restart};
 use self::running::RunningServer;
 use self::signals::ProcessSignals;
 pub(crate) use self::summary::summary;

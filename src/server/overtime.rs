@@ -14,7 +14,7 @@ use crate::marks::keeper::{Keeper, WorkKind};
 
 /// Decides when the listeners close.
 #[derive(Debug)]
-pub struct StopOvertime {
+pub(crate) struct StopOvertime {
     /// The end of `shutdown_timeout`.
     deadline: Instant,
     /// The latest end of the overtime. Sessions and the last writes need the time after it.
@@ -31,7 +31,7 @@ pub struct StopOvertime {
 impl StopOvertime {
     /// Begins the first round. `is_shared` says whether other instances can take over through etcd. `left` is the rest
     /// of `shutdown_timeout`.
-    pub fn begin(keeper: &Keeper, is_shared: bool, left: Range<Instant>) -> StopOvertime {
+    pub(crate) fn begin(keeper: &Keeper, is_shared: bool, left: Range<Instant>) -> StopOvertime {
         let now = left.start;
         let timeout = left.end.saturating_duration_since(now);
         let until = now + (timeout - FINAL_STEPS_RESERVE.min(timeout / 2));
@@ -47,7 +47,7 @@ impl StopOvertime {
     }
 
     /// Whether the listeners stay open. Poll it until it returns false.
-    pub fn should_continue(&mut self, keeper: &Keeper, now: Instant) -> bool {
+    pub(crate) fn should_continue(&mut self, keeper: &Keeper, now: Instant) -> bool {
         let wants_round = match self.has_earlier_work(keeper) {
             true => now < self.round_until,
             false => self.next_round(keeper, now),
@@ -78,7 +78,7 @@ impl StopOvertime {
 }
 
 /// A round or a wait of at least this time counts as long. Shorter work delays nobody noticeably.
-pub const LONG_WAIT_MIN: Duration = Duration::from_millis(250);
+pub(crate) const LONG_WAIT_MIN: Duration = Duration::from_millis(250);
 /// The overtime ends after so many long rounds, because under a steady load of long writes no round is short.
 const LONG_ROUNDS_MAX: u32 = 3;
 /// The part of `shutdown_timeout` that is kept for the steps after the overtime.

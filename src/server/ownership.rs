@@ -30,28 +30,28 @@ use crate::observe::{Metrics, OwnershipChange, record};
 use crate::server::admin::EffectiveConfig;
 
 /// The parts of the process that the beginning and the end of a term use or change.
-pub struct OwnershipFollower {
-    pub current_keeper: Arc<CurrentKeeper>,
+pub(crate) struct OwnershipFollower {
+    pub(crate) current_keeper: Arc<CurrentKeeper>,
     /// Tells each new keeper which resources can be written at which backend, and then installs it.
-    pub proof: Arc<ProofCoordinator>,
-    pub cores: WorkerCores,
-    pub metrics: Arc<Metrics>,
+    pub(crate) proof: Arc<ProofCoordinator>,
+    pub(crate) cores: WorkerCores,
+    pub(crate) metrics: Arc<Metrics>,
     /// The present configuration: its rules must be able to read the stored marks.
-    pub effective: Arc<ArcSwap<EffectiveConfig>>,
+    pub(crate) effective: Arc<ArcSwap<EffectiveConfig>>,
     /// How long a write of this instance may still take effect after a crash. The next owner has to wait that long.
-    pub settle_after: SettleAfter,
-    pub on_pause: OnPause,
+    pub(crate) settle_after: SettleAfter,
+    pub(crate) on_pause: OnPause,
     /// The configuration's `store`. It becomes `None` once a term has found out whether the marks are empty.
-    pub unchecked_ledger: Option<LedgerConfig>,
+    pub(crate) unchecked_ledger: Option<LedgerConfig>,
     /// Keeps the names of resources consistent with those of other gates and of earlier runs.
-    pub naming: Arc<Mutex<NamingSync>>,
+    pub(crate) naming: Arc<Mutex<NamingSync>>,
     /// The task that notices when the wait for a crashed owner's writes is over. Replacing the set aborts it.
-    pub crash_wait: JoinSet<()>,
+    pub(crate) crash_wait: JoinSet<()>,
 }
 
 impl OwnershipFollower {
     /// Reacts to the ownership events from etcd. Returns when this instance can't go on.
-    pub async fn follow(mut self, mut events: UnboundedReceiver<OwnershipEvent>) -> ServerError {
+    pub(crate) async fn follow(mut self, mut events: UnboundedReceiver<OwnershipEvent>) -> ServerError {
         while let Some(event) = events.recv().await {
             match event {
                 OwnershipEvent::Elected {

@@ -9,7 +9,7 @@ use crate::config::ListenerConfig;
 use crate::gate::AnyGate;
 
 /// Checks the backends of all gates. Dropping the result ends the checks.
-pub fn probe(gates: impl Iterator<Item = (Arc<ListenerConfig>, Arc<dyn AnyGate>)>) -> JoinSet<()> {
+pub(crate) fn probe(gates: impl Iterator<Item = (Arc<ListenerConfig>, Arc<dyn AnyGate>)>) -> JoinSet<()> {
     gates.map(|(listener, gate)| probe_one(listener, gate)).collect()
 }
 

@@ -28,7 +28,7 @@ use crate::server::admin::{ReloadError, ReloadReport};
 const RESTART_ONLY_KEYS: [&str; 4] = ["store.", "admin.", "log.format", "log.file"];
 
 /// The keys whose values differ, written like `listeners[0].bind`.
-pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<String> {
+pub(crate) fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<String> {
     fn by_key(shown: &[(String, Value)]) -> HashMap<&String, &Value> {
         shown.iter().map(|(key, value)| (key, value)).collect()
     }
@@ -42,7 +42,7 @@ pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<Str
 }
 
 /// Refuses changes of keys that can't change while the process runs.
-pub fn check_restart_only_keys(changed: &[String]) -> Result<(), ReloadError> {
+pub(crate) fn check_restart_only_keys(changed: &[String]) -> Result<(), ReloadError> {
     let fixed: Vec<&str> = changed
         .iter()
         .map(String::as_str)
@@ -145,7 +145,7 @@ fn newly_typed_resource<'c>(
 }
 
 /// Warnings about the changes after which an old holder could still write.
-pub fn warnings(before: &GateConfig, after: &GateConfig) -> Vec<String> {
+pub(crate) fn warnings(before: &GateConfig, after: &GateConfig) -> Vec<String> {
     let left_behind = before.listeners.iter().map(|old| &*old.listener).filter(|old| {
         !after.listeners.iter().any(|new| {
             new.listener.upstream.can_keep_sessions_of(&old.upstream)
@@ -182,7 +182,7 @@ fn weakened_rules(before: &GateConfig, after: &GateConfig) -> BTreeSet<String> {
 
 /// Refuses to change a resource's tokens between pairs and single numbers, because lock holders with the old kind may
 /// still be running.
-pub fn check_token_kinds(before: &GateConfig, after: &TokenKinds) -> Result<(), ReloadError> {
+pub(crate) fn check_token_kinds(before: &GateConfig, after: &TokenKinds) -> Result<(), ReloadError> {
     for old in before.fences().filter(|fence| fence.mode == RuleMode::Enforce) {
         if let Some(new) = after.conflicting_fence(&old) {
             return Err(ReloadError(format!(
@@ -198,7 +198,7 @@ pub fn check_token_kinds(before: &GateConfig, after: &TokenKinds) -> Result<(), 
 }
 
 /// Whether `after` enforces a fence that `before` didn't. Only then can a stored mark have the wrong kind of token.
-pub fn has_new_fences(before: &GateConfig, after: &GateConfig) -> bool {
+pub(crate) fn has_new_fences(before: &GateConfig, after: &GateConfig) -> bool {
     let fences = |config: &GateConfig| -> HashSet<_> {
         let enforced = config.fences().filter(|fence| fence.mode == RuleMode::Enforce);
         let naming_keys = |fence: FenceSummary| {
@@ -211,7 +211,7 @@ pub fn has_new_fences(before: &GateConfig, after: &GateConfig) -> bool {
 }
 
 /// Refuses rules whose tokens can't be compared with the stored marks. It blocks on the ledger.
-pub fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), ReloadError> {
+pub(crate) fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), ReloadError> {
     const PAGE: usize = 1000;
     let mut incomparable = IncomparableMarks::default();
     let mut after = None;
@@ -234,7 +234,7 @@ pub fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), ReloadErro
 
 /// Saves a larger `settle_after` (how long a lost write may still take effect) beside the marks, before the first
 /// request that may need it. It blocks on the disk or on etcd.
-pub fn grow_settle_after(
+pub(crate) fn grow_settle_after(
     keeper: &Keeper,
     largest: &SettleAfter,
     settle_after: Duration,
@@ -263,7 +263,7 @@ pub fn grow_settle_after(
 }
 
 /// The warning for a reload that renames resources while writes of a crashed gate may still take effect.
-pub const CRASH_WRITES_WARNING: &str = "a gate has not stopped cleanly, and its writes under the old names of resources may \
+pub(crate) const CRASH_WRITES_WARNING: &str = "a gate has not stopped cleanly, and its writes under the old names of resources may \
     still take effect. If this reload merges resources, let their holders wait for settle_after";
 
 /// The warning for a reload after the admin token's file has changed.
@@ -271,7 +271,7 @@ pub(super) const ADMIN_TOKEN_WARNING: &str =
     "admin.token_file has a new token, but the gate still takes only the old one; restart the gate";
 
 /// Logs what a new configuration has changed.
-pub fn log(reloaded: &ReloadReport) {
+pub(crate) fn log(reloaded: &ReloadReport) {
     const SHOWN_MAX: usize = 20;
     let changed = &reloaded.changed[..reloaded.changed.len().min(SHOWN_MAX)];
     tracing::info!(
@@ -288,7 +288,7 @@ pub fn log(reloaded: &ReloadReport) {
 }
 
 /// Logs which listeners fence under earlier names too.
-pub fn warn_of_old_names(listeners: &[String]) {
+pub(crate) fn warn_of_old_names(listeners: &[String]) {
     if !listeners.is_empty() {
         tracing::warn!(
             listeners = listeners.join(", "),
@@ -298,7 +298,7 @@ pub fn warn_of_old_names(listeners: &[String]) {
 }
 
 /// Notices a change of the file, even if the whole folder is replaced, as Kubernetes does it.
-pub struct ConfigFileWatcher {
+pub(crate) struct ConfigFileWatcher {
     path: PathBuf,
     seen: Option<Vec<u8>>,
 }
@@ -307,7 +307,7 @@ pub struct ConfigFileWatcher {
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl ConfigFileWatcher {
-    pub fn new(path: &Path) -> ConfigFileWatcher {
+    pub(crate) fn new(path: &Path) -> ConfigFileWatcher {
         ConfigFileWatcher {
             path: path.to_owned(),
             seen: std::fs::read(path).ok(),
@@ -315,7 +315,7 @@ impl ConfigFileWatcher {
     }
 
     /// Waits for the next change. A file that can't be read doesn't count as a change.
-    pub async fn changed(&mut self) {
+    pub(crate) async fn changed(&mut self) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let path = self.path.clone();

@@ -49,7 +49,7 @@ use crate::server::admin::{
 const FILES_LIMIT_FALLBACK: u64 = 1024;
 
 /// The parts of the running process.
-pub struct RunningServer {
+pub(crate) struct RunningServer {
     /// Holds the state of all resources.
     current_keeper: Arc<CurrentKeeper>,
     metrics: Arc<Metrics>,
@@ -89,7 +89,7 @@ pub struct RunningServer {
 
 impl RunningServer {
     /// Starts all parts, from the open ledger up to the point where requests are served.
-    pub async fn start(
+    pub(crate) async fn start(
         config: GateConfig,
         source: Source,
         opened: OpenedLedger,
@@ -230,7 +230,7 @@ impl RunningServer {
     }
 
     /// Serves and reloads until a signal stops the process, or until it can't go on. Then it runs the stop.
-    pub async fn serve_until_stop(
+    pub(crate) async fn serve_until_stop(
         mut self,
         mut signals: ProcessSignals,
         closer: &mut LedgerCloser,

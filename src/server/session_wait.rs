@@ -15,7 +15,7 @@ use crate::base::Token;
 use crate::gate::{HolderKey, SessionState};
 use crate::marks::keeper::CurrentKeeper;
 
-pub struct SessionWait<'a> {
+pub(crate) struct SessionWait<'a> {
     current_keeper: &'a CurrentKeeper,
     sessions: Vec<AwaitedSession>,
     /// The holders whose later sessions count.
@@ -33,7 +33,7 @@ struct AwaitedSession {
 
 impl<'a> SessionWait<'a> {
     /// Begins the wait for the sessions whose clients have sent their login or preface.
-    pub fn begin(
+    pub(crate) fn begin(
         listeners: &ListenerSet,
         current_keeper: &'a CurrentKeeper,
         shutdown_timeout: Duration,
@@ -51,7 +51,7 @@ impl<'a> SessionWait<'a> {
 
     /// A second, short wait for the sessions that have opened since this wait began. A new holder's token ends the old
     /// holder's session, and so the first wait. Without a second wait, the new holder would be dropped during login.
-    pub fn for_new_sessions(&self, listeners: &ListenerSet) -> SessionWait<'a> {
+    pub(crate) fn for_new_sessions(&self, listeners: &ListenerSet) -> SessionWait<'a> {
         let mut sessions = listeners.sessions();
         sessions.retain(|session| !session.tracks_requests());
         let until = self.until.min(Instant::now() + NEW_SESSIONS_WAIT_MAX);
@@ -71,7 +71,7 @@ impl<'a> SessionWait<'a> {
     }
 
     /// Waits for at most `pause`. False if the wait is over.
-    pub async fn goes_on(&mut self, listeners: &ListenerSet, pause: Duration) -> bool {
+    pub(crate) async fn goes_on(&mut self, listeners: &ListenerSet, pause: Duration) -> bool {
         let Some(session) = self.next(listeners).filter(|_| Instant::now() < self.until) else {
             return false;
         };
@@ -122,7 +122,7 @@ impl<'a> SessionWait<'a> {
     }
 
     /// From now on the sessions end between two transactions, except those of holders.
-    pub fn close_when_idle(&mut self) {
+    pub(crate) fn close_when_idle(&mut self) {
         if !std::mem::replace(&mut self.closes_when_idle, true) {
             self.sessions
                 .iter()
@@ -130,12 +130,12 @@ impl<'a> SessionWait<'a> {
         }
     }
 
-    pub fn give_up(&mut self) {
+    pub(crate) fn give_up(&mut self) {
         self.until = Instant::now();
     }
 
     /// Logs the sessions that the stop waits for.
-    pub fn log_awaited(&self) {
+    pub(crate) fn log_awaited(&self) {
         tracing::info!(
             sessions = self.awaited().count(),
             seconds_left = self.until.saturating_duration_since(Instant::now()).as_secs(),
@@ -145,7 +145,7 @@ impl<'a> SessionWait<'a> {
     }
 
     /// Logs the sessions that were still open when the wait ended.
-    pub fn log_unfinished(&self) {
+    pub(crate) fn log_unfinished(&self) {
         self.log_each("the stop waits no longer for a session, and closes it");
     }
 

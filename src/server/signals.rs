@@ -10,7 +10,7 @@ use crate::observe::log::LogHandle;
 
 /// All signals that the process listens to.
 #[derive(Debug)]
-pub struct ProcessSignals {
+pub(crate) struct ProcessSignals {
     terminate: Signal,
     interrupt: Signal,
     hangup: Signal,
@@ -21,7 +21,7 @@ pub struct ProcessSignals {
 
 impl ProcessSignals {
     /// Installs the signal handlers.
-    pub fn new(log: LogHandle) -> io::Result<ProcessSignals> {
+    pub(crate) fn new(log: LogHandle) -> io::Result<ProcessSignals> {
         Ok(ProcessSignals {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
@@ -33,7 +33,7 @@ impl ProcessSignals {
     }
 
     /// Waits for the next signal that asks for a stop or a reload.
-    pub async fn next(&mut self) -> SignalAction {
+    pub(crate) async fn next(&mut self) -> SignalAction {
         loop {
             tokio::select! {
                 _ = self.terminate.recv() => return SignalAction::Stop,
@@ -49,7 +49,7 @@ impl ProcessSignals {
     }
 
     /// Waits for the next signal that asks for a stop.
-    pub async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) {
         while self.next().await == SignalAction::Reload {
             tracing::info!("SIGHUP: fencegate is stopping, and does not read the configuration again");
         }
@@ -58,7 +58,7 @@ impl ProcessSignals {
 
 /// The action that a signal asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SignalAction {
+pub(crate) enum SignalAction {
     /// Stop.
     Stop,
     /// Read the configuration again.

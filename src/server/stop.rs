@@ -20,21 +20,21 @@ use crate::marks::keeper::CurrentKeeper;
 use crate::observe::paced;
 
 /// The parts of the process that a stop needs. The listeners must be draining already, and the gate not ready.
-pub struct GracefulStop<'a> {
-    pub config: &'a GateConfig,
-    pub current_keeper: &'a CurrentKeeper,
-    pub cores: &'a WorkerCores,
+pub(crate) struct GracefulStop<'a> {
+    pub(crate) config: &'a GateConfig,
+    pub(crate) current_keeper: &'a CurrentKeeper,
+    pub(crate) cores: &'a WorkerCores,
     /// Tells whether a store is about to confirm that an old session is gone. Its writes are then no longer in doubt.
-    pub proof: &'a ProofCoordinator,
-    pub ready: &'a AtomicBool,
-    pub listeners: &'a mut ListenerSet,
-    pub closer: &'a mut LedgerCloser,
+    pub(crate) proof: &'a ProofCoordinator,
+    pub(crate) ready: &'a AtomicBool,
+    pub(crate) listeners: &'a mut ListenerSet,
+    pub(crate) closer: &'a mut LedgerCloser,
     /// A signal has asked for the stop, and nothing has failed.
-    pub is_planned: bool,
+    pub(crate) is_planned: bool,
 }
 
 impl<'a> GracefulStop<'a> {
-    pub async fn run(mut self, signals: &mut ProcessSignals) {
+    pub(crate) async fn run(mut self, signals: &mut ProcessSignals) {
         self.current_keeper.etcd().announce_stop();
         let is_hurried = self.is_planned && !self.wait_for_drain_delay(signals).await;
         let deadline = Instant::now() + self.config.shutdown_timeout;

@@ -13,12 +13,12 @@ use crate::decide::rules::{FenceIndex, FenceRename, FenceSummary};
 use crate::gate::AnySettings;
 
 /// A listener of a configuration, with its settings and fences.
-pub type ConfiguredListener = CheckedListener<Box<dyn AnySettings>>;
+pub(crate) type ConfiguredListener = CheckedListener<Box<dyn AnySettings>>;
 
 /// The index of the old listener in `before` that `listener` replaces. `all` are the new listeners. The match is the
 /// old listener with the same name. If there is none, the match is the old listener at the same address, provided
 /// that its name is not among the new listeners.
-pub fn replaced_by<'l>(
+pub(crate) fn replaced_by<'l>(
     listener: &ListenerConfig,
     all: &[ConfiguredListener],
     before: impl Iterator<Item = &'l ListenerConfig> + Clone,
@@ -32,16 +32,16 @@ pub fn replaced_by<'l>(
 }
 
 /// The old listeners that a new listener takes over from, by their indexes.
-pub struct ListenerSuccession {
+pub(crate) struct ListenerSuccession {
     /// The old listener that it replaces.
-    pub replaced: Option<usize>,
+    pub(crate) replaced: Option<usize>,
     /// The old listeners whose resource names it keeps. The replaced one comes first. The others have the same backend,
     /// and were removed or have lost rules, so their clients may come to the new listener.
-    pub predecessors: Vec<usize>,
+    pub(crate) predecessors: Vec<usize>,
 }
 
 /// The [`ListenerSuccession`] for each of the new listeners `all`. Each old listener comes with the number of its rules.
-pub fn successors(
+pub(crate) fn successors(
     all: &[ConfiguredListener],
     before: &[(&ListenerConfig, usize)],
 ) -> Vec<ListenerSuccession> {
@@ -69,7 +69,7 @@ pub fn successors(
 }
 
 /// Each of the listeners `all`, with what it takes over from the configuration `before`.
-pub fn with_successors<'a>(
+pub(crate) fn with_successors<'a>(
     all: &'a [ConfiguredListener],
     before: &[ConfiguredListener],
 ) -> Vec<(&'a ConfiguredListener, ListenerSuccession)> {
@@ -78,7 +78,7 @@ pub fn with_successors<'a>(
 }
 
 /// Gives the listeners `all` the earlier names that a reload from `before` keeps.
-pub fn inherit(all: &[ConfiguredListener], before: &[ConfiguredListener]) {
+pub(crate) fn inherit(all: &[ConfiguredListener], before: &[ConfiguredListener]) {
     for (configured, ListenerSuccession { predecessors, .. }) in with_successors(all, before) {
         let earlier: Vec<_> = predecessors.iter().map(|at| &*before[*at].settings).collect();
         configured.settings.inherit(&earlier);
@@ -86,14 +86,14 @@ pub fn inherit(all: &[ConfiguredListener], before: &[ConfiguredListener]) {
 }
 
 /// The renames that are not finished: the listeners still fence under the old names too.
-pub fn renames_of(all: &[ConfiguredListener]) -> Vec<FenceRename> {
+pub(crate) fn renames_of(all: &[ConfiguredListener]) -> Vec<FenceRename> {
     all.iter()
         .flat_map(|configured| configured.settings.renamed_fences(None))
         .collect()
 }
 
 /// The renames that a reload from `before` brings, whether it keeps the old names or not.
-pub fn new_renames(all: &[ConfiguredListener], before: &[ConfiguredListener]) -> Vec<FenceRename> {
+pub(crate) fn new_renames(all: &[ConfiguredListener], before: &[ConfiguredListener]) -> Vec<FenceRename> {
     let mut renames = Vec::new();
     for (configured, ListenerSuccession { predecessors, .. }) in with_successors(all, before) {
         let earlier = predecessors.iter().map(|at| &*before[*at].settings);
@@ -111,7 +111,7 @@ pub fn new_renames(all: &[ConfiguredListener], before: &[ConfiguredListener]) ->
 }
 
 /// Whether `new` still leads to the servers of `old`, perhaps by another name. It may wait for DNS.
-pub fn leads_to(new: &UpstreamUrl, old: &UpstreamUrl) -> bool {
+pub(crate) fn leads_to(new: &UpstreamUrl, old: &UpstreamUrl) -> bool {
     let addresses = |url: &UpstreamUrl| -> HashSet<_> {
         match &url.target {
             UpstreamTarget::Tcp { port: 0, .. } | UpstreamTarget::Unix { .. } => HashSet::new(),
@@ -126,7 +126,11 @@ pub fn leads_to(new: &UpstreamUrl, old: &UpstreamUrl) -> bool {
 /// Whether the rules of `new` may guard data that the clients of `old` can write. `fences` are those of `old`.
 /// One server can have several names, so only its port is compared. A URL of several servers has port 0, and may
 /// lead anywhere.
-pub fn may_share_data(old: &ListenerConfig, fences: &[FenceSummary], new: &ConfiguredListener) -> bool {
+pub(crate) fn may_share_data(
+    old: &ListenerConfig,
+    fences: &[FenceSummary],
+    new: &ConfiguredListener,
+) -> bool {
     let is_same_server = match (&old.upstream.url.target, &new.listener.upstream.url.target) {
         (UpstreamTarget::Tcp { port, .. }, UpstreamTarget::Tcp { port: other, .. }) => {
             port == other || *port == 0 || *other == 0

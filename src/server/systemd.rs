@@ -19,10 +19,10 @@ use crate::observe::paced;
 
 /// The socket and the address of the service manager, if there is one.
 #[derive(Clone, Debug)]
-pub struct SystemdNotifier(Option<Arc<(UnixDatagram, SocketAddr)>>);
+pub(crate) struct SystemdNotifier(Option<Arc<(UnixDatagram, SocketAddr)>>);
 
 impl SystemdNotifier {
-    pub fn from_environment() -> SystemdNotifier {
+    pub(crate) fn from_environment() -> SystemdNotifier {
         let name = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty());
         let opened = name.map(|name| open(&name).map(Arc::new)).transpose();
         SystemdNotifier(opened.unwrap_or_else(|error| {
@@ -31,16 +31,16 @@ impl SystemdNotifier {
         }))
     }
 
-    pub async fn starting(&self) {
+    pub(crate) async fn starting(&self) {
         self.send("STATUS=reading the marks").await;
     }
 
     /// Reports that the start or a reload is over. A standby reports this too, or its start would time out.
-    pub async fn ready(&self, keeper: &Keeper) {
+    pub(crate) async fn ready(&self, keeper: &Keeper) {
         self.send(&format!("READY=1\nSTATUS={}", status(keeper))).await;
     }
 
-    pub async fn reloading(&self) {
+    pub(crate) async fn reloading(&self) {
         // systemd expects the beginning of a reload on this clock.
         let now = clock_gettime(ClockId::Monotonic);
         let micros = Duration::new(now.tv_sec as u64, now.tv_nsec as u32).as_micros();
@@ -48,7 +48,7 @@ impl SystemdNotifier {
     }
 
     /// Asks for the time that the stop may take, whatever `TimeoutStopSec` is.
-    pub async fn stopping(&self, wait_max: Duration) {
+    pub(crate) async fn stopping(&self, wait_max: Duration) {
         let micros = wait_max.saturating_add(CLOSE_MAX).as_micros();
         let status = "stopping: waiting for requests under way";
         self.send(&format!(
@@ -59,7 +59,7 @@ impl SystemdNotifier {
 
     /// Feeds the watchdog and renews the status, but only while every worker thread answers. The storage of the tokens and
     /// the backends aren't checked, because a restart would not bring them back.
-    pub async fn heartbeat(self, cores: WorkerCores, current_keeper: Arc<CurrentKeeper>) {
+    pub(crate) async fn heartbeat(self, cores: WorkerCores, current_keeper: Arc<CurrentKeeper>) {
         if self.0.is_none() {
             return;
         }

@@ -22,24 +22,24 @@ pub(crate) enum BypassVerdict {
 
 pub(super) struct BypassProbe<'p> {
     /// The server's URL, with exactly one host.
-    pub server: &'p Endpoint,
+    pub(crate) server: &'p Endpoint,
     /// A random name for the write, which no existing file, key or table has.
-    pub name: String,
-    pub job: JobHints<'p>,
+    pub(crate) name: String,
+    pub(crate) job: JobHints<'p>,
 }
 
 /// The facts about the job that the user gives in addition to its URLs.
 #[derive(Clone, Copy)]
 pub(crate) struct JobHints<'j> {
     /// The prefix of the job's keys or file names.
-    pub prefix: &'j str,
+    pub(crate) prefix: &'j str,
     /// Whether the job has no password and no keys.
-    pub is_anonymous: bool,
+    pub(crate) is_anonymous: bool,
 }
 
 impl BypassProbe<'_> {
     /// The verdict if none of the server's addresses accepts a connection. `None` if any address accepts one.
-    pub async fn unreachable(&self) -> Option<BypassVerdict> {
+    pub(crate) async fn unreachable(&self) -> Option<BypassVerdict> {
         let addresses = match lookup_host(self.server.address()).await {
             Ok(addresses) => addresses,
             Err(error) => return Some(error.into()),
@@ -63,7 +63,7 @@ impl BypassProbe<'_> {
 
     /// The verdict if the store demands credentials and none were found. The job may still have some, so the store
     /// counts as closed only with `--anonymous`.
-    pub fn lacks_credentials(&self, sources: &str) -> BypassVerdict {
+    pub(crate) fn lacks_credentials(&self, sources: &str) -> BypassVerdict {
         match self.job.is_anonymous {
             true => BypassVerdict::Closed("the store refuses clients without credentials".into()),
             false => BypassVerdict::Unknown(format!(

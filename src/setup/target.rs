@@ -48,11 +48,11 @@ pub(crate) enum FenceExtent {
 #[derive(Clone)]
 pub(super) struct TargetGate {
     /// The gate's URL, with exactly one host.
-    pub url: Endpoint,
+    pub(crate) url: Endpoint,
     /// The `Host` field of the job's requests. `None` if it is the gate's own name.
-    pub host: Option<String>,
+    pub(crate) host: Option<String>,
     /// The gate's reports on what it would do with a write of the scratch object, and with its removal.
-    pub reports: Result<[GateReport; 2], ReportQueryError>,
+    pub(crate) reports: Result<[GateReport; 2], ReportQueryError>,
 }
 
 /// The servers of one `--store` argument.
@@ -114,21 +114,21 @@ impl VerifyTarget {
 }
 
 impl TargetGate {
-    pub fn report(&self) -> Option<&GateReport> {
+    pub(crate) fn report(&self) -> Option<&GateReport> {
         self.reports.as_ref().ok().map(|[write, _]| write)
     }
 
-    pub fn per_transaction(&self) -> Option<&PerTransaction> {
+    pub(crate) fn per_transaction(&self) -> Option<&PerTransaction> {
         self.report()?.per_transaction.as_ref()
     }
 
-    pub async fn query(&self, name: &str, method: &str) -> Result<GateReport, ReportQueryError> {
+    pub(crate) async fn query(&self, name: &str, method: &str) -> Result<GateReport, ReportQueryError> {
         let host = self.host.as_deref();
         ReportQuery { name, method, host }.send_as_job(&self.url).await
     }
 
     /// Opens a local port that forwards to this gate and adds the token, as `hold` does for a job.
-    pub fn port(&self, token: Option<&HolderTokens>) -> io::Result<InternalPort> {
+    pub(crate) fn port(&self, token: Option<&HolderTokens>) -> io::Result<InternalPort> {
         match token {
             Some(token) => token.port(&self.url),
             None => InternalPort::without_token(&self.url),

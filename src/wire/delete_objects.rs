@@ -11,7 +11,7 @@ use quick_xml::events::{BytesDecl, BytesRef, BytesStart, Event};
 use super::MalformedError;
 
 /// The largest body. It has room for the maximum number of keys of the maximum length.
-pub const BODY_BYTES_MAX: usize = 2 << 20;
+pub(crate) const BODY_BYTES_MAX: usize = 2 << 20;
 /// S3 accepts no more keys in one request.
 const KEYS_MAX: usize = 1000;
 const KEY_BYTES_MAX: usize = 1024;

@@ -4,24 +4,24 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
-pub mod aws_chunked;
+pub(crate) mod aws_chunked;
 pub(crate) mod body;
-pub mod conversation;
-pub mod delete_objects;
+pub(crate) mod conversation;
+pub(crate) mod delete_objects;
 pub(crate) mod destination;
 pub(crate) mod forwarded_for;
-pub mod http1;
+pub(crate) mod http1;
 pub(crate) mod intent;
 pub(crate) mod login;
-pub mod mysql;
+pub(crate) mod mysql;
 mod outline;
-pub mod postgres;
-pub mod preface;
-pub mod proxy;
+pub(crate) mod postgres;
+pub(crate) mod preface;
+pub(crate) mod proxy;
 pub(crate) mod refusal;
 pub(crate) mod report;
-pub mod resp;
-pub mod sql;
+pub(crate) mod resp;
+pub(crate) mod sql;
 pub(crate) mod steps;
 
 /// Says how the bytes of a connection break the protocol. Waiting for more bytes would not help.

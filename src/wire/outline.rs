@@ -73,7 +73,7 @@ fn lexeme(item: &SqlLexeme, taken: &[u8]) -> String {
 pub(super) struct PreparedTexts(VecDeque<(Vec<u8>, Vec<u8>)>);
 
 impl PreparedTexts {
-    pub fn keep(&mut self, name: &[u8], sql: &[u8]) {
+    pub(crate) fn keep(&mut self, name: &[u8], sql: &[u8]) {
         let same = self.0.iter().rposition(|(other, _)| other == name);
         let replaced = same.or((self.0.len() == TEXTS_MAX).then_some(0));
         let (mut key, mut text) = replaced.and_then(|at| self.0.remove(at)).unwrap_or_default();
@@ -86,17 +86,17 @@ impl PreparedTexts {
         self.0.push_back((key, text));
     }
 
-    pub fn rename(&mut self, old: &[u8], new: &[u8]) {
+    pub(crate) fn rename(&mut self, old: &[u8], new: &[u8]) {
         if let Some((name, _)) = self.0.iter_mut().rfind(|(name, _)| name == old) {
             new.clone_into(name);
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn get(&self, name: &[u8]) -> Option<&[u8]> {
+    pub(crate) fn get(&self, name: &[u8]) -> Option<&[u8]> {
         self.0
             .iter()
             .rfind(|(other, _)| other == name)

@@ -7,7 +7,7 @@
 //! control character can't be named here. The line may also end with `\r\n`. Bytes that begin in another way
 //! are no preface.
 
-pub use super::MalformedError;
+pub(crate) use super::MalformedError;
 use super::destination::PrefaceDestination;
 use crate::base::TokenLabels;
 
@@ -22,9 +22,9 @@ pub struct Preface<'a> {
     /// The token's text; `None` where the line ends before one.
     pub token: Option<&'a str>,
     /// What the client says about its locks and about itself.
-    pub labels: TokenLabels,
+    pub(crate) labels: TokenLabels,
     /// The node of a cluster that the client asks for.
-    pub destination: Option<PrefaceDestination>,
+    pub(crate) destination: Option<PrefaceDestination>,
 }
 
 /// What a connection begins with.
@@ -42,7 +42,7 @@ pub enum PrefaceStatus<'a> {
 ///
 /// # Errors
 /// [`MalformedError`] for bytes that begin as a preface and can't become one.
-pub(crate) fn parse(bytes: &[u8], max: usize) -> Result<PrefaceStatus<'_>, MalformedError> {
+pub fn parse(bytes: &[u8], max: usize) -> Result<PrefaceStatus<'_>, MalformedError> {
     if bytes.iter().zip(WORD).any(|(came, wanted)| came != wanted) {
         return Ok(PrefaceStatus::Absent);
     }

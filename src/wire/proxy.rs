@@ -8,7 +8,7 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-pub use super::MalformedError;
+pub(crate) use super::MalformedError;
 
 /// The start of version 2.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
@@ -24,7 +24,7 @@ const LINE_MAX: usize = 107;
 const UNIX_BYTES: usize = 216;
 
 /// The kind of a TLV that holds the header's checksum.
-pub const CRC32C: u8 = 0x03;
+pub(crate) const CRC32C: u8 = 0x03;
 
 /// Both ends of a connection, as the sender names them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

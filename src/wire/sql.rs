@@ -16,7 +16,7 @@ impl ReservedNames {
 
     /// Whether this is one of the names.
     #[must_use]
-    pub fn has(&self, name: &[u8]) -> bool {
+    pub(crate) fn has(&self, name: &[u8]) -> bool {
         begins_with(name, PREFIX) || self.others().any(|other| other.eq_ignore_ascii_case(name))
     }
 
@@ -41,8 +41,8 @@ impl ReservedNames {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct StringSyntax {
     /// In a plain string, a backslash escapes the next byte.
-    pub has_escapes: bool,
-    pub encoding: ClientEncoding,
+    pub(crate) has_escapes: bool,
+    pub(crate) encoding: ClientEncoding,
 }
 
 /// The client's encoding, as far as a scanner has to know it.
@@ -91,12 +91,12 @@ pub(super) struct LexemePrefix {
 }
 
 impl LexemePrefix {
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.truncate(0);
     }
 
     #[inline]
-    pub fn push(&mut self, byte: u8) {
+    pub(crate) fn push(&mut self, byte: u8) {
         if self.len < KEPT_MAX {
             self.bytes.push(byte);
         }
@@ -104,14 +104,14 @@ impl LexemePrefix {
     }
 
     #[inline]
-    pub fn extend(&mut self, more: &[u8]) {
+    pub(crate) fn extend(&mut self, more: &[u8]) {
         let room = KEPT_MAX.saturating_sub(self.len);
         self.bytes.extend_from_slice(&more[..more.len().min(room)]);
         self.len += more.len();
     }
 
     /// Removes bytes from the end of the whole text.
-    pub fn drop_last(&mut self, count: usize) {
+    pub(crate) fn drop_last(&mut self, count: usize) {
         self.truncate(self.len - count);
     }
 
@@ -120,17 +120,17 @@ impl LexemePrefix {
         self.len = len;
     }
 
-    pub fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.len <= KEPT_MAX
     }
 
     /// Whether the text is this keyword.
     #[inline]
-    pub fn is(&self, keyword: &str) -> bool {
+    pub(crate) fn is(&self, keyword: &str) -> bool {
         self.bytes.eq_ignore_ascii_case(keyword.as_bytes())
     }
 }

@@ -47,10 +47,10 @@ pub(crate) enum SqlStep {
 /// An assignment to a setting or a variable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SetOperation {
-    pub name: SqlOperand,
-    pub value: SqlOperand,
+    pub(crate) name: SqlOperand,
+    pub(crate) value: SqlOperand,
     /// A boolean: whether the value lasts only until the end of the transaction.
-    pub is_local: SqlOperand,
+    pub(crate) is_local: SqlOperand,
 }
 
 /// A value in a statement.
@@ -64,18 +64,18 @@ pub(crate) enum SqlOperand {
 }
 
 impl SqlOperand {
-    pub fn from_bool(is_true: bool) -> SqlOperand {
+    pub(crate) fn from_bool(is_true: bool) -> SqlOperand {
         SqlOperand::Text(vec![if is_true { b't' } else { b'f' }])
     }
 
-    pub fn text(&self) -> Option<&[u8]> {
+    pub(crate) fn text(&self) -> Option<&[u8]> {
         match self {
             SqlOperand::Text(text) => Some(text),
             SqlOperand::Parameter(_) | SqlOperand::Unknown => None,
         }
     }
 
-    pub fn is_true(&self) -> bool {
+    pub(crate) fn is_true(&self) -> bool {
         let words = [&b"t"[..], b"true", b"on", b"y", b"yes", b"1"];
         self.text()
             .is_some_and(|text| words.iter().any(|word| word.eq_ignore_ascii_case(text)))
@@ -102,8 +102,8 @@ pub(crate) fn bind(steps: &[SqlStep], parameter: impl Fn(usize) -> SqlOperand) -
 /// One lexeme. A word is in lower case, and a string has no quotes or escapes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SqlLexeme {
-    pub kind: LexemeKind,
-    pub text: SmallVec<u8, 24>,
+    pub(crate) kind: LexemeKind,
+    pub(crate) text: SmallVec<u8, 24>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -257,7 +257,7 @@ impl HarmlessStatements {
     }
 
     /// Whether this list has the entry of a [`SqlStep::Listed`], or a more general one.
-    pub fn covers(&self, entry: &[SqlLexeme]) -> bool {
+    pub(crate) fn covers(&self, entry: &[SqlLexeme]) -> bool {
         self.entry(entry).is_some()
     }
 

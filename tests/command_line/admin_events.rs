@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use crate::harness::gate::{Ask, Conn, Gate, Pki, Setup, Stub, ask, start_with, wait_until};
-use fencegate::observe::events::{FOLLOWERS_MAX, KEPT_MAX, REFUSALS_PER_SECOND_MAX};
+use fencegate::internals::observe::events::{FOLLOWERS_MAX, KEPT_MAX, REFUSALS_PER_SECOND_MAX};
 use rustls::ClientConfig;
 use serde_json::{Value, json};
 use socket2::{Domain, SockRef, Socket, Type};

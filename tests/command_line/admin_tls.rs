@@ -5,8 +5,8 @@ use std::process::{Command, Output, Stdio};
 
 use crate::harness::backends::installed;
 use crate::harness::gate::{Gate, Pki, Setup, Stub, ask, wait_until};
-use fencegate::config::ConfigProblem;
-use fencegate::protocols;
+use fencegate::internals::config::ConfigProblem;
+use fencegate::internals::protocols;
 
 /// Starts a gate. `keys` are more keys for its `admin` section.
 fn start(keys: &str) -> (Stub, Gate) {

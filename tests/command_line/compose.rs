@@ -7,9 +7,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use fencegate::config::UpstreamTarget;
-use fencegate::gate::GateConfig;
-use fencegate::protocols;
+use fencegate::internals::config::UpstreamTarget;
+use fencegate::internals::gate::GateConfig;
+use fencegate::internals::protocols;
 use saphyr_parser::{Event, Parser};
 
 #[test]

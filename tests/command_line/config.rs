@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use fencegate::config::{ConfigProblem, LedgerConfig, LogFormat};
-use fencegate::decide::rules::{
+use fencegate::internals::config::{ConfigProblem, LedgerConfig, LogFormat};
+use fencegate::internals::decide::rules::{
     HttpTokenCarrier, MissingTokenPolicy, PathStrictness, ReadPolicy, RuleAction, RuleMode, UnmatchedPolicy,
 };
-use fencegate::gate::GateConfig;
-use fencegate::protocols;
-use fencegate::protocols::http::{CommitPointSetting, HttpSettings};
+use fencegate::internals::gate::GateConfig;
+use fencegate::internals::protocols;
+use fencegate::internals::protocols::http::{CommitPointSetting, HttpSettings};
 use tracing::level_filters::LevelFilter;
 
 const SMALL: &str = r#"store: { kind: file, path: ./data }
@@ -524,7 +524,9 @@ fn a_fence_may_be_named_by_the_path_in_a_field() {
     let fence = &http(&config).rules.rules[0].fences[0];
     assert_eq!(
         fence.path_from,
-        Some(fencegate::decide::rules::PathFrom::Header("Destination".into()))
+        Some(fencegate::internals::decide::rules::PathFrom::Header(
+            "Destination".into()
+        ))
     );
     for (path_from, words) in [
         ("{ header: Host }", "can hold a path"),
@@ -1454,7 +1456,7 @@ fn with_store(text: &str) -> String {
 fn a_store_in_etcd_has_defaults_that_say_how_long_a_failed_owner_costs() {
     let text = with_store(r#"kind: etcd, endpoints: ["http://127.0.0.1:2379", "http://[::1]:2380/"]"#);
     let (config, _) = parse(&text).unwrap();
-    let fencegate::config::LedgerConfig::Etcd(etcd) = config.store else {
+    let fencegate::internals::config::LedgerConfig::Etcd(etcd) = config.store else {
         panic!("{:?}", config.store);
     };
     assert_eq!(etcd.endpoints, ["http://127.0.0.1:2379", "http://[::1]:2380"]);

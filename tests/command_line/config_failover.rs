@@ -1,6 +1,6 @@
 //! The warning about a `drain_timeout` that ends before the wait after a gate's failure.
 
-use fencegate::protocols;
+use fencegate::internals::protocols;
 
 const ALL: &str = "kind: etcd, endpoints: ['http://127.0.0.1:1'], active: all";
 const ONE: &str = "kind: etcd, endpoints: ['http://127.0.0.1:1'], active: one";

@@ -1,7 +1,7 @@
 //! A small file can't become a huge configuration or a huge report, and a large ordinary one is read.
 
-use fencegate::config::ConfigProblem;
-use fencegate::protocols;
+use fencegate::internals::config::ConfigProblem;
+use fencegate::internals::protocols;
 
 fn problems(text: &str) -> Vec<ConfigProblem> {
     let environment = |_: &str| Some("x".repeat(100_000));

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use fencegate::config::ConfigProblem;
-use fencegate::decide::rules::{MissingTokenPolicy, RuleMode, TcpResource, TcpToken};
-use fencegate::gate::GateConfig;
-use fencegate::protocols;
-use fencegate::protocols::tcp::{ProxyProtocol, TcpSettings};
-use fencegate::server::admin::EffectiveConfig;
+use fencegate::internals::config::ConfigProblem;
+use fencegate::internals::decide::rules::{MissingTokenPolicy, RuleMode, TcpResource, TcpToken};
+use fencegate::internals::gate::GateConfig;
+use fencegate::internals::protocols;
+use fencegate::internals::protocols::tcp::{ProxyProtocol, TcpSettings};
+use fencegate::internals::server::admin::EffectiveConfig;
 
 const SMALL: &str = r#"store: { kind: memory }
 listeners:

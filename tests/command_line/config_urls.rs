@@ -1,7 +1,7 @@
 //! `upstream.url` as applications spell it.
 
-use fencegate::config::ConfigProblem;
-use fencegate::gate::GateConfig;
+use fencegate::internals::config::ConfigProblem;
+use fencegate::internals::gate::GateConfig;
 
 fn parse(protocol: &str, upstream: &str) -> Result<(GateConfig, Vec<ConfigProblem>), String> {
     let rule = match protocol {
@@ -14,7 +14,7 @@ fn parse(protocol: &str, upstream: &str) -> Result<(GateConfig, Vec<ConfigProble
         "store: {{ kind: memory }}\nlisteners:\n  - name: a\n    protocol: {protocol}\n    \
          bind: 127.0.0.1:7001\n    upstream: {{ {upstream} }}\n    rules: [{{ name: r, resource: r, {rule} }}]\n"
     );
-    fencegate::protocols::parse("f", &text, &|_| None).map_err(|problems| problems.to_string())
+    fencegate::internals::protocols::parse("f", &text, &|_| None).map_err(|problems| problems.to_string())
 }
 
 fn rows(table: &str) -> impl Iterator<Item = [&str; 3]> {

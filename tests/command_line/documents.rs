@@ -4,11 +4,11 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::PathBuf;
 
-use fencegate::base::Reason;
-use fencegate::config;
-use fencegate::gate::GateConfig;
-use fencegate::protocols;
-use fencegate::protocols::http::HttpRefusal;
+use fencegate::internals::base::Reason;
+use fencegate::internals::config;
+use fencegate::internals::gate::GateConfig;
+use fencegate::internals::protocols;
+use fencegate::internals::protocols::http::HttpRefusal;
 use regex::Regex;
 use serde_json::Value;
 

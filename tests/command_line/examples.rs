@@ -3,11 +3,13 @@
 
 use std::path::Path;
 
-use fencegate::decide::rules::verdict::Verdict;
-use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, RequestContent, RuleMode, RuleScratch};
-use fencegate::gate::GateConfig;
-use fencegate::protocols;
-use fencegate::protocols::http::HttpSettings;
+use fencegate::internals::decide::rules::verdict::Verdict;
+use fencegate::internals::decide::rules::{
+    ClientIdentity, HttpRuleInput, RequestContent, RuleMode, RuleScratch,
+};
+use fencegate::internals::gate::GateConfig;
+use fencegate::internals::protocols;
+use fencegate::internals::protocols::http::HttpSettings;
 use httparse::Header;
 
 /// The settings of the first listener, which must be an HTTP listener.
@@ -46,7 +48,7 @@ fn ask(config: &GateConfig, line: &str) -> String {
     };
     let rules = &http(config).rules;
     let mut scratch = RuleScratch::default();
-    let named = |rule: Option<&fencegate::decide::rules::HttpRule>| {
+    let named = |rule: Option<&fencegate::internals::decide::rules::HttpRule>| {
         rule.map_or("-".to_string(), |r| r.name.to_string())
     };
     let rule = rules.extract(&request, RequestContent::Unread, &mut scratch).rule;
@@ -227,13 +229,13 @@ fn the_steps_of_an_adoption_name_the_same_resources_and_get_stricter() {
 
 #[test]
 fn redis_fences_orders_by_their_id_and_denies_scripts_that_declare_no_key() {
-    use fencegate::decide::rules::redis::{
+    use fencegate::internals::decide::rules::redis::{
         CommandKey, ConnectionTokens, RedisRuleInput, RedisScratch, RedisTokenCarrier,
     };
 
     let config = example("redis.yaml");
     let settings = config.listeners[0].settings.as_any().downcast_ref();
-    let listener: &fencegate::protocols::redis::RedisSettings = settings.unwrap();
+    let listener: &fencegate::internals::protocols::redis::RedisSettings = settings.unwrap();
     let mut holder = ConnectionTokens::default();
     let name = b"shard-7/leader-3,fencing-token=34";
     holder.apply(&listener.rules.read_token(RedisTokenCarrier::Name, name).unwrap());

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use fencegate::protocols;
+use fencegate::internals::protocols;
 use tempfile::TempDir;
 
 use crate::harness::backends::run;

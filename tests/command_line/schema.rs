@@ -10,8 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use fencegate::config::json_schema;
-use fencegate::protocols::PROTOCOLS;
+use fencegate::internals::config::json_schema;
+use fencegate::internals::protocols::PROTOCOLS;
 use regex::Regex;
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Value, json};

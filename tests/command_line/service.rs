@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
-use fencegate::observe::{GaugeLevels, Metrics, MetricsFormat, TlsSide};
+use fencegate::internals::observe::{GaugeLevels, Metrics, MetricsFormat, TlsSide};
 use regex::Regex;
 use serde_json::{Value, json};
 

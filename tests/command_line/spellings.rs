@@ -4,8 +4,8 @@
 use std::fs;
 use std::process::Command;
 
-use fencegate::gate::GateConfig;
-use fencegate::{protocols, server};
+use fencegate::internals::gate::GateConfig;
+use fencegate::internals::{protocols, server};
 
 use crate::harness::gate::{self, Conn, Setup, Stub, program, put};
 

@@ -298,7 +298,7 @@ fn a_floor_over_all_names_does_not_get_the_hint_to_use_a_prefix() {
     let password = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&password, "secret").unwrap();
     let config = config.replace("gate.password", password.path().to_str().unwrap());
-    let (_, warnings) = fencegate::protocols::parse("gate.yaml", &config, &|_| None).unwrap();
+    let (_, warnings) = fencegate::internals::protocols::parse("gate.yaml", &config, &|_| None).unwrap();
     let warnings = format!("{warnings:?}");
     assert!(
         warnings.contains("another gate") && !warnings.contains("by a prefix"),

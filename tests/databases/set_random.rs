@@ -1,10 +1,10 @@
 //! The real server judges the scanners: in random texts that come in random pieces, they find an assignment
 //! exactly if the server has carried one out.
 
-use fencegate::wire::conversation::{ClientInput, SqlConversation};
-use fencegate::wire::mysql::{MysqlConversation, MysqlScanResult, MysqlStatements, packet};
-use fencegate::wire::postgres::{AssignedValue, PostgresConversation, PostgresStatements};
-use fencegate::wire::sql::ReservedNames;
+use fencegate::internals::wire::conversation::{ClientInput, SqlConversation};
+use fencegate::internals::wire::mysql::{MysqlConversation, MysqlScanResult, MysqlStatements, packet};
+use fencegate::internals::wire::postgres::{AssignedValue, PostgresConversation, PostgresStatements};
+use fencegate::internals::wire::sql::ReservedNames;
 
 use crate::databases::client::message;
 use crate::databases::database::Database;

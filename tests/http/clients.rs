@@ -10,7 +10,7 @@ use aws_sigv4::http_request::{
 };
 use aws_sigv4::sign::v4::SigningParams;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use fencegate::base::percent::encoded;
+use fencegate::internals::base::percent::encoded;
 
 use crate::harness::gate::{Ask, Front, Gate, OK, RawBackend, Request, Setup, ask, fences, put, start_with};
 use crate::harness::secrets::{Secrets, assert_hidden};

@@ -170,7 +170,7 @@ fn check_refuses_an_open_listener_and_wrong_keys() {
     let problems = |key: &str| {
         let text =
             format!("listeners: [{{ name: a, bind: '0.0.0.0:1', upstream: {{ url: 'http://a', {key} }} }}]");
-        fencegate::protocols::parse("a.yaml", &text, &|_| None)
+        fencegate::internals::protocols::parse("a.yaml", &text, &|_| None)
             .err()
             .map(|problems| problems.to_string())
     };

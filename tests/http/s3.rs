@@ -177,7 +177,7 @@ fn the_domains_may_be_left_out_and_no_rule_may_ask_for_a_bucket_in_the_host() {
             "listeners:\n  - {{ name: a, bind: '127.0.0.1:1', s3: {s3}, upstream: {{ url: 'http://a:2' }}, \
              rules: [{{ name: r, match: {{ host: '{host}' }}, resource: r, token: {{ header: T }} }}] }}"
         );
-        fencegate::protocols::parse("gate.yaml", &text, &|_| None)
+        fencegate::internals::protocols::parse("gate.yaml", &text, &|_| None)
             .map(drop)
             .map_err(|problems| problems.to_string())
     };

@@ -175,7 +175,7 @@ fn path_from_needs_one_field_and_a_prefix_that_fits() {
             "listeners:\n  - name: a\n    bind: '127.0.0.1:1'\n    upstream: {{ url: 'http://a:2' }}\n    rules:{}",
             moving(keys)
         );
-        let problems = fencegate::protocols::parse("gate.yaml", &text, &|_| None)
+        let problems = fencegate::internals::protocols::parse("gate.yaml", &text, &|_| None)
             .map(drop)
             .unwrap_err()
             .to_string();

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use fencegate::config::EtcdTls;
+use fencegate::internals::config::EtcdTls;
 use regex::Regex;
 use tempfile::TempDir;
 

@@ -3,8 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use fencegate::base::percent::decoded;
-use fencegate::locks::{LockState, ServiceUrl};
+use fencegate::internals::base::percent::decoded;
+use fencegate::internals::locks::{LockState, ServiceUrl};
 
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, OK, RULE, RawBackend, Setup, program, put, start_with, wait_until};

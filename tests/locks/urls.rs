@@ -80,7 +80,7 @@ fn the_gate_shows_no_piece_of_a_password_either() {
         "redis://me:1?hunter/swordfish@h/0",
         "postgres://me:1/hunter?swordfish=x@h/app",
     ] {
-        let said = fencegate::locks::ServiceUrl::parse(url).unwrap_err();
+        let said = fencegate::internals::locks::ServiceUrl::parse(url).unwrap_err();
         assert!(!said.contains("hunter") && !said.contains("swordfish"), "{said}");
     }
 }

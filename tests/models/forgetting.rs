@@ -3,8 +3,8 @@
 //! The fence is the real [`FenceCore`] and [`FastPath`]. The steps around it are those of `src/marks/keeper/floors.rs` and
 //! `src/marks/ledger/etcd/floors.rs`. Each mutant breaks one of their orders, and the checker must find that.
 
-use fencegate::base::{Moment, Token};
-use fencegate::decide::fence::{Claim, ClaimComparison, FastPath, FenceCore};
+use fencegate::internals::base::{Moment, Token};
+use fencegate::internals::decide::fence::{Claim, ClaimComparison, FastPath, FenceCore};
 use stateright::{Checker, Model, Property};
 
 const NOW: Moment = Moment(0);

@@ -22,16 +22,16 @@ mod decide {
     pub mod membership;
     pub mod resource;
 
-    pub use fencegate::decide::owner;
+    pub use fencegate::internals::decide::owner;
 }
 
 /// For the paths in those files.
 mod base {
-    pub use fencegate::base::*;
+    pub use fencegate::internals::base::*;
 
     pub mod atomic {
         pub use std::thread::yield_now;
 
-        pub use fencegate::base::atomic::*;
+        pub use fencegate::internals::base::atomic::*;
     }
 }

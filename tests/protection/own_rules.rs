@@ -78,7 +78,7 @@ fn a_queued_write_does_not_outlast_the_rule_that_has_let_it_pass() {
 fn check_refuses_a_rule_that_would_pass_too_much_and_warns_of_one_that_hides_another() {
     let said = |keys: &str, rules: &str| {
         let text = format!("listeners:\n  - {{ name: a, bind: '127.0.0.1:1', {keys}, rules: [{rules}] }}\n");
-        match fencegate::protocols::parse("a.yaml", &text, &|_| None) {
+        match fencegate::internals::protocols::parse("a.yaml", &text, &|_| None) {
             Ok((_, warnings)) => {
                 String::from_iter(warnings.iter().map(|one| format!("warning: {}", one.message)))
             }

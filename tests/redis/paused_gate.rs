@@ -148,7 +148,7 @@ fn process_one_reloads_and_stops_cleanly() {
         insist(&gate, 33);
         let first = child_of(gate.pid()).unwrap();
         send_signal(first, libc::SIGHUP);
-        gate.wait_for_log(fencegate::observe::record::RELOADED);
+        gate.wait_for_log(fencegate::internals::observe::record::RELOADED);
         send_signal(first, libc::SIGTERM);
         assert_eq!(gate.wait().code(), Some(0), "{}", gate.log());
     }
@@ -170,7 +170,7 @@ fn a_gate_that_has_lost_etcd_lives_also_through_a_later_pause() {
         let gate = setup(&way.endpoint(), active).start(server.port);
         insist(&gate, 33);
         way.set(Mode::Hold);
-        gate.wait_for_log(fencegate::observe::record::LEASE_EXPIRED);
+        gate.wait_for_log(fencegate::internals::observe::record::LEASE_EXPIRED);
         for signal in [libc::SIGSTOP, libc::SIGCONT] {
             // Longer than the time that the timer leaves after the lease.
             std::thread::sleep(Duration::from_secs(3));

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::stores::configured_store::{ConfiguredStore, SETTLE};
 use crate::stores::ledger::{change, open, open_with, raise, reset};
-use fencegate::marks::ledger::Ledger;
+use fencegate::internals::marks::ledger::Ledger;
 
 #[test]
 fn inspect_and_export_leave_a_store_as_they_found_it() {

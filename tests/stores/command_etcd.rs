@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use crate::harness::etcd::{Etcd, Instance, raise, reset, settings, wait_for};
 use crate::stores::configured_store::{ConfiguredStore, SETTLE};
-use fencegate::marks::ledger::Ledger;
-use fencegate::marks::ledger::SettleAfter;
-use fencegate::marks::ledger::etcd::EtcdLedgerSettings;
+use fencegate::internals::marks::ledger::Ledger;
+use fencegate::internals::marks::ledger::SettleAfter;
+use fencegate::internals::marks::ledger::etcd::EtcdLedgerSettings;
 use serde_json::Value;
 
 const PREFIX: &str = "/fencegate/moved/";

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use fencegate::base::{Token, TokenFormat};
-use fencegate::marks::ledger::file::OfflineLedger;
-use fencegate::marks::ledger::{Ledger, LedgerContents, Mark, MarkChange};
+use fencegate::internals::base::{Token, TokenFormat};
+use fencegate::internals::marks::ledger::file::OfflineLedger;
+use fencegate::internals::marks::ledger::{Ledger, LedgerContents, Mark, MarkChange};
 
 use crate::stores::ledger::{change, fast_folder, open_with, raise, reset};
 

@@ -8,8 +8,10 @@ use crate::harness::etcd::instance::{PREFIX, SETTLE, shown};
 use crate::harness::etcd::{
     Etcd, Forwarder, Instance, Mode, Setup, TIMEOUT, brief, mark, raise, reset, settings, wait_for,
 };
-use fencegate::marks::ledger::etcd::{NAME_BYTES_MAX, OwnershipEvent, OwnershipRole, PrefixReader, adopt};
-use fencegate::marks::ledger::{Ledger, LedgerError, SettleAfter};
+use fencegate::internals::marks::ledger::etcd::{
+    NAME_BYTES_MAX, OwnershipEvent, OwnershipRole, PrefixReader, adopt,
+};
+use fencegate::internals::marks::ledger::{Ledger, LedgerError, SettleAfter};
 
 #[test]
 fn a_new_prefix_counts_as_clean_and_is_marked_dirty_while_it_is_owned() {
@@ -397,7 +399,7 @@ fn a_reader_sees_one_revision_and_owns_nothing() {
 #[test]
 fn settings_that_can_not_be_used_are_refused_by_name() {
     let mut bad = settings(vec![]);
-    let refused = |settings| match fencegate::marks::ledger::etcd::EtcdAgent::start(
+    let refused = |settings| match fencegate::internals::marks::ledger::etcd::EtcdAgent::start(
         settings,
         std::sync::Arc::new(|_| ()),
         tokio::sync::mpsc::unbounded_channel().0,

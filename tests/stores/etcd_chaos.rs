@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::harness::etcd::{self, Etcd, Forwarder, Instance, Mode, raise, settings};
-use fencegate::marks::ledger::Ledger;
-use fencegate::marks::ledger::etcd::{EtcdLedger, OwnershipEvent};
+use fencegate::internals::marks::ledger::Ledger;
+use fencegate::internals::marks::ledger::etcd::{EtcdLedger, OwnershipEvent};
 
 /// The highest acknowledged token of each resource, and the time of its acknowledgement. Both instances share
 /// it.

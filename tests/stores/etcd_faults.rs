@@ -7,11 +7,13 @@ use crate::harness::backends::free_port;
 use crate::harness::etcd::instance::PREFIX;
 use crate::harness::etcd::{Etcd, Forwarder, Instance, Mode, Setup, brief, raise, reset, settings, wait_for};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Certificate, Identity, Permission, TlsOptions};
-use fencegate::base::Secret;
-use fencegate::config::EtcdTls;
-use fencegate::config::PasswordSource;
-use fencegate::marks::ledger::etcd::{EtcdLedgerLogin, OwnershipEvent, OwnershipRole, PrefixReader, adopt};
-use fencegate::marks::ledger::{Ledger, LedgerError};
+use fencegate::internals::base::Secret;
+use fencegate::internals::config::EtcdTls;
+use fencegate::internals::config::PasswordSource;
+use fencegate::internals::marks::ledger::etcd::{
+    EtcdLedgerLogin, OwnershipEvent, OwnershipRole, PrefixReader, adopt,
+};
+use fencegate::internals::marks::ledger::{Ledger, LedgerError};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 
 #[test]
@@ -53,7 +55,7 @@ fn each_member_of_three_may_hang_and_marks_go_on() {
     assert!(instance.is_quiet(), "no tenure ended");
     assert_eq!(
         owner.ledger.scan("", None, 9).unwrap()[0].1.token,
-        fencegate::base::Token(25)
+        fencegate::internals::base::Token(25)
     );
 }
 

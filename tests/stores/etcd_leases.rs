@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use etcd_client::PutOptions;
-use fencegate::marks::ledger::Ledger;
-use fencegate::marks::ledger::etcd::{EtcdLedgerSettings, OwnershipEvent, adopt};
+use fencegate::internals::marks::ledger::Ledger;
+use fencegate::internals::marks::ledger::etcd::{EtcdLedgerSettings, OwnershipEvent, adopt};
 
 use crate::harness::etcd::instance::{PREFIX, shown};
 use crate::harness::etcd::{Etcd, Forwarder, Instance, Mode, brief, raise, settings, wait_for};

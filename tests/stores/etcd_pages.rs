@@ -1,7 +1,7 @@
 //! Reads of many marks. etcd visits the whole rest of the range for each page, so their number must not grow
 //! with the number of marks.
 
-use fencegate::marks::ledger::etcd::PrefixReader;
+use fencegate::internals::marks::ledger::etcd::PrefixReader;
 
 use crate::harness::etcd::instance::{PREFIX, STORED_MARK};
 use crate::harness::etcd::{Etcd, Instance, settings};

@@ -6,7 +6,7 @@
 use std::process::Command;
 
 use etcd_client::{DeleteOptions, GetOptions};
-use fencegate::marks::ledger::Ledger;
+use fencegate::internals::marks::ledger::Ledger;
 
 use crate::harness::etcd::instance::PREFIX;
 use crate::harness::etcd::{Etcd, Forwarder, Instance, Mode, raise, settings, wait_for};

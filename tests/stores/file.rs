@@ -10,9 +10,9 @@ use std::time::Duration;
 use crate::stores::ledger::{
     SETTLE, all_marks, change, fast_folder, mark, open, open_with, raise, reset, submit,
 };
-use fencegate::marks::ledger::file::{FileLedger, FileOpenError};
-use fencegate::marks::ledger::memory::MemoryLedger;
-use fencegate::marks::ledger::{Ledger, LedgerError};
+use fencegate::internals::marks::ledger::file::{FileLedger, FileOpenError};
+use fencegate::internals::marks::ledger::memory::MemoryLedger;
+use fencegate::internals::marks::ledger::{Ledger, LedgerError};
 
 #[test]
 fn a_raised_mark_is_found_after_the_next_start() {

@@ -7,8 +7,8 @@ use std::fs;
 use std::path::Path;
 
 use crate::stores::ledger::{SeededRandom, all_marks, change, fast_folder, is_long_run, open, raise, reset};
-use fencegate::marks::ledger::Ledger as _;
-use fencegate::marks::ledger::file::FileOpenError;
+use fencegate::internals::marks::ledger::Ledger as _;
+use fencegate::internals::marks::ledger::file::FileOpenError;
 
 /// The files of a store, and its acknowledged marks.
 struct Sample {

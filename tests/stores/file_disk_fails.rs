@@ -16,8 +16,8 @@ use std::time::Duration;
 use crate::stores::ledger::{
     SeededRandom, all_marks, change, folder_from_parent, is_long_run, open, raise, spawn_child,
 };
-use fencegate::marks::ledger::file::FileOpenError;
-use fencegate::marks::ledger::{Ledger as _, LedgerError};
+use fencegate::internals::marks::ledger::file::FileOpenError;
+use fencegate::internals::marks::ledger::{Ledger as _, LedgerError};
 
 /// A ledger in a child process.
 struct LedgerProcess {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex};
 
 use crate::stores::ledger::{Opened, SETTLE, all_marks, change, fast_folder, open, raise};
-use fencegate::marks::ledger::file::FileOpenError;
-use fencegate::marks::ledger::{Ledger as _, LedgerError};
+use fencegate::internals::marks::ledger::file::FileOpenError;
+use fencegate::internals::marks::ledger::{Ledger as _, LedgerError};
 
 /// An open ledger with the mark a=1, in the folder `store` of a new temporary folder.
 fn running() -> (tempfile::TempDir, PathBuf, Opened) {

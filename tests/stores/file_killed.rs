@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::stores::ledger::{
     SeededRandom, fast_folder, folder_from_parent, is_long_run, open, raise, spawn_child,
 };
-use fencegate::marks::ledger::Ledger as _;
+use fencegate::internals::marks::ledger::Ledger as _;
 
 const NAMES: u128 = 5;
 

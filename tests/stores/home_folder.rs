@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use fencegate::base::Token;
-use fencegate::marks::ledger::Ledger as _;
-use fencegate::marks::ledger::file::OfflineLedger;
+use fencegate::internals::base::Token;
+use fencegate::internals::marks::ledger::Ledger as _;
+use fencegate::internals::marks::ledger::file::OfflineLedger;
 
 use crate::harness::gate::{Gate, Setup, Stub, program, put};
 use crate::stores::ledger::{change, fast_folder, open_with, raise};

@@ -10,16 +10,18 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use fencegate::base::{Token, TokenFormat};
-use fencegate::decide::fence::Claim;
-use fencegate::marks::keeper::{
+use fencegate::internals::base::{Token, TokenFormat};
+use fencegate::internals::decide::fence::Claim;
+use fencegate::internals::marks::keeper::{
     AdmissionError, AdmittedFlight, CurrentKeeper, FenceClaim, Flight, FlightCut, Keeper, LoadedMarks,
     SessionWatch, WaitLimit,
 };
-use fencegate::marks::ledger::MetadataStore;
-use fencegate::marks::ledger::{AuditEntry, CommitCallback, Ledger, LedgerError, Mark, MarkChange};
-use fencegate::observe::Metrics;
-use fencegate::observe::events::RaiseSource;
+use fencegate::internals::marks::ledger::MetadataStore;
+use fencegate::internals::marks::ledger::{
+    AuditEntry, CommitCallback, Ledger, LedgerError, Mark, MarkChange,
+};
+use fencegate::internals::observe::Metrics;
+use fencegate::internals::observe::events::RaiseSource;
 
 const RESOURCES: [&str; 2] = ["orders", "users"];
 const SETTLE_AFTER: Duration = Duration::from_millis(3);

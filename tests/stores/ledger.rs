@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use fencegate::base::{Token, TokenFormat};
-use fencegate::marks::ledger::file::{FileLedger, FileOpenError};
-use fencegate::marks::ledger::{Ledger, LedgerError, Mark, MarkChange, ResetAudit, RunMarker};
+use fencegate::internals::base::{Token, TokenFormat};
+use fencegate::internals::marks::ledger::file::{FileLedger, FileOpenError};
+use fencegate::internals::marks::ledger::{Ledger, LedgerError, Mark, MarkChange, ResetAudit, RunMarker};
 
 pub const SETTLE: Duration = Duration::from_secs(7);
 

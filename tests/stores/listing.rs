@@ -5,10 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use fencegate::base::{Token, TokenFormat};
-use fencegate::marks::keeper::{FenceView, Keeper, LoadedMarks};
-use fencegate::marks::ledger::{AuditEntry, CommitCallback, Ledger, LedgerError, Mark, MarkChange};
-use fencegate::observe::Metrics;
+use fencegate::internals::base::{Token, TokenFormat};
+use fencegate::internals::marks::keeper::{FenceView, Keeper, LoadedMarks};
+use fencegate::internals::marks::ledger::{
+    AuditEntry, CommitCallback, Ledger, LedgerError, Mark, MarkChange,
+};
+use fencegate::internals::observe::Metrics;
 
 #[test]
 fn raise_that_is_saved_between_the_reads_of_the_ledger_and_the_table_is_shown() {

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 /// Where an object is, and the token that goes with each request.
 #[derive(Clone, Copy, Debug)]
-pub struct HttpTarget<'a> {
+pub(crate) struct HttpTarget<'a> {
     address: SocketAddr,
     path: &'a str,
     token: Option<u64>,
@@ -17,15 +17,15 @@ pub struct HttpTarget<'a> {
 
 /// A complete response.
 #[derive(Debug)]
-pub struct DemoResponse {
-    pub status: u16,
+pub(crate) struct DemoResponse {
+    pub(crate) status: u16,
     head: String,
-    pub body: Vec<u8>,
+    pub(crate) body: Vec<u8>,
 }
 
 impl DemoResponse {
     /// The value of a header field. It is empty if the field is missing.
-    pub fn field(&self, name: &str) -> &str {
+    pub(crate) fn field(&self, name: &str) -> &str {
         let fields = self.head.lines().filter_map(|line| line.split_once(": "));
         let mut found = fields.filter(|(field, _)| field.eq_ignore_ascii_case(name));
         found.next().map_or("", |(_, value)| value)
@@ -33,19 +33,19 @@ impl DemoResponse {
 }
 
 impl<'a> HttpTarget<'a> {
-    pub fn new(address: SocketAddr, path: &'a str, token: Option<u64>) -> HttpTarget<'a> {
+    pub(crate) fn new(address: SocketAddr, path: &'a str, token: Option<u64>) -> HttpTarget<'a> {
         HttpTarget { address, path, token }
     }
 
     /// Sends a whole request and reads its response.
-    pub async fn request(self, method: &str, body: &[u8]) -> io::Result<DemoResponse> {
+    pub(crate) async fn request(self, method: &str, body: &[u8]) -> io::Result<DemoResponse> {
         let mut stream = self.begin(method, body.len()).await?;
         stream.write_all(body).await?;
         read_response(stream).await
     }
 
     /// Sends the head of a request whose body has `length` bytes.
-    pub async fn begin(self, method: &str, length: usize) -> io::Result<TcpStream> {
+    pub(crate) async fn begin(self, method: &str, length: usize) -> io::Result<TcpStream> {
         let HttpTarget { address, path, token } = self;
         let token = token.map_or_else(String::new, |token| format!("Fencing-Token: {token}\r\n"));
         let head = format!(
@@ -58,7 +58,7 @@ impl<'a> HttpTarget<'a> {
 }
 
 /// Reads the response to a request that was sent.
-pub async fn read_response(stream: TcpStream) -> io::Result<DemoResponse> {
+pub(crate) async fn read_response(stream: TcpStream) -> io::Result<DemoResponse> {
     let mut stream = BufReader::new(stream);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {

@@ -21,8 +21,8 @@ use futures_util::future::select_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
-pub use store::{DemoStoreArgs, run as run_store};
-pub use worker::{DemoWorkerArgs, run as run_worker};
+pub(crate) use store::{DemoStoreArgs, run as run_store};
+pub(crate) use worker::{DemoWorkerArgs, run as run_worker};
 
 use super::error::CliError;
 use super::process::{self, with_context};
@@ -32,7 +32,7 @@ use story::{Story, WITH_GATE, WITHOUT_GATE};
 
 /// Show a paused lock holder's late write corrupting a store, and the gate refusing it
 #[derive(clap::Args, Debug)]
-pub struct DemoArgs {
+pub(crate) struct DemoArgs {
     /// Leave the store and the gate running, and say how to try them with curl
     #[arg(long)]
     keep: bool,
@@ -42,7 +42,7 @@ pub struct DemoArgs {
 }
 
 /// Runs the demo. It succeeds if every step had its expected result. With `--keep`, Ctrl-C must then end it.
-pub fn run(args: &DemoArgs) -> ExitCode {
+pub(crate) fn run(args: &DemoArgs) -> ExitCode {
     block_on(play_until_signal(args))
 }
 

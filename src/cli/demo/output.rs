@@ -8,7 +8,7 @@ use crate::config::wrapped;
 const COLUMNS: usize = 80;
 
 /// A heading, with an empty line before it.
-pub fn heading(text: &str) {
+pub(crate) fn heading(text: &str) {
     print("");
     for line in wrapped(text, COLUMNS) {
         print(&paint("1", &line));
@@ -16,7 +16,7 @@ pub fn heading(text: &str) {
 }
 
 /// A paragraph of explanation.
-pub fn explain(text: &str) {
+pub(crate) fn explain(text: &str) {
     for line in wrapped(text, COLUMNS - 3) {
         print(&format!("   {line}"));
     }
@@ -24,7 +24,7 @@ pub fn explain(text: &str) {
 
 /// Prints one step of the story. `subject` stands in the margin: a worker's name, `store`, `--` for an action of the
 /// demo, `>>>` for a bad outcome, or `ok` for a good one.
-pub fn step(subject: &str, text: &str) {
+pub(crate) fn step(subject: &str, text: &str) {
     let (subject_colour, text_colour) = match subject {
         "A" => ("1;33", ""),
         "B" => ("1;36", ""),
@@ -41,7 +41,7 @@ pub fn step(subject: &str, text: &str) {
 }
 
 /// Prints a line without wrapping, for text that the user may copy.
-pub fn print(line: &str) {
+pub(crate) fn print(line: &str) {
     // `fencegate demo | head` closes the pipe early. The demo goes on, so that its exit code still says whether
     // every step had its expected result.
     let mut out = std::io::stdout().lock();

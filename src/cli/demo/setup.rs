@@ -15,25 +15,25 @@ use crate::cli::error::CliError;
 use crate::cli::process::{TIMEOUT, start, start_logged, this_program, wait_for, with_context};
 
 /// How long a lease lasts.
-pub const LEASE: Duration = Duration::from_secs(1);
+pub(crate) const LEASE: Duration = Duration::from_secs(1);
 
 /// A process that listens.
-pub struct ServerProcess {
-    pub process: Child,
-    pub address: SocketAddr,
+pub(crate) struct ServerProcess {
+    pub(crate) process: Child,
+    pub(crate) address: SocketAddr,
 }
 
 /// The demo's lock service. It grants leases, each with a token that is higher than all earlier tokens. It can end a
 /// lease, but it can't recall the requests that a holder has sent.
-pub struct DemoLock {
+pub(crate) struct DemoLock {
     token: u64,
     /// When the current lease ends.
-    pub ends: Instant,
+    pub(crate) ends: Instant,
 }
 
 impl DemoLock {
     /// A lock that is free.
-    pub fn new() -> DemoLock {
+    pub(crate) fn new() -> DemoLock {
         DemoLock {
             token: 0,
             ends: Instant::now(),
@@ -41,7 +41,7 @@ impl DemoLock {
     }
 
     /// Waits until the previous lease has ended, and returns the next token.
-    pub async fn acquire(&mut self) -> u64 {
+    pub(crate) async fn acquire(&mut self) -> u64 {
         sleep_until(self.ends).await;
         self.token += 1;
         self.ends = Instant::now() + LEASE;
@@ -50,7 +50,7 @@ impl DemoLock {
 
     /// Makes the lease last for `time` from now. Returns `false` if the lock has been acquired again. Before that, even
     /// an expired lease can be renewed safely. The demo needs this on a busy machine.
-    pub fn renew(&mut self, token: u64, time: Duration) -> bool {
+    pub(crate) fn renew(&mut self, token: u64, time: Duration) -> bool {
         let is_held = self.token == token;
         if is_held {
             self.ends = Instant::now() + time;
@@ -60,19 +60,19 @@ impl DemoLock {
 }
 
 /// A worker's name, and the amount that it books.
-pub type Booking = (&'static str, i64);
+pub(crate) type Booking = (&'static str, i64);
 
 /// A worker's process. It reports each step in a line, and then waits for a line on its standard input.
-pub struct WorkerProcess {
-    pub process: Child,
-    pub booking: Booking,
+pub(crate) struct WorkerProcess {
+    pub(crate) process: Child,
+    pub(crate) booking: Booking,
     steps: Lines<BufReader<ChildStdout>>,
     stdin: ChildStdin,
 }
 
 impl WorkerProcess {
     /// Starts a worker that adds its booking to the account at `path`.
-    pub fn start(booking: Booking, server: SocketAddr, path: &str) -> Result<WorkerProcess, CliError> {
+    pub(crate) fn start(booking: Booking, server: SocketAddr, path: &str) -> Result<WorkerProcess, CliError> {
         let name = booking.0;
         let amount = booking.1.to_string();
         let mut command = this_program()?;
@@ -89,7 +89,7 @@ impl WorkerProcess {
     }
 
     /// Waits for the step that begins with this word, and returns the rest of its line.
-    pub async fn step(&mut self, word: &str) -> Result<String, CliError> {
+    pub(crate) async fn step(&mut self, word: &str) -> Result<String, CliError> {
         let line = timeout(TIMEOUT, self.steps.next_line()).await;
         let line = line.ok().and_then(Result::ok).flatten().unwrap_or_default();
         match line.strip_prefix(word) {
@@ -102,7 +102,7 @@ impl WorkerProcess {
     }
 
     /// Lets the worker continue. A stopped worker finds the line when it is resumed.
-    pub async fn resume(&mut self, line: &str) -> Result<(), CliError> {
+    pub(crate) async fn resume(&mut self, line: &str) -> Result<(), CliError> {
         let written = self.stdin.write_all(format!("{line}\n").as_bytes()).await;
         written.map_err(with_context(format!(
             "worker {} has ended too early",
@@ -112,7 +112,7 @@ impl WorkerProcess {
 }
 
 /// Starts the store: this program, which serves a folder over HTTP.
-pub async fn start_store(folder: &Path) -> Result<ServerProcess, CliError> {
+pub(crate) async fn start_store(folder: &Path) -> Result<ServerProcess, CliError> {
     let files = folder.join("store");
     std::fs::create_dir(&files).map_err(with_context(format!("{} can't be made", files.display())))?;
     let mut command = this_program()?;
@@ -126,7 +126,10 @@ pub async fn start_store(folder: &Path) -> Result<ServerProcess, CliError> {
 }
 
 /// Starts the gate in front of the store. Returns its admin address too.
-pub async fn start_gate(folder: &Path, store: SocketAddr) -> Result<(ServerProcess, SocketAddr), CliError> {
+pub(crate) async fn start_gate(
+    folder: &Path,
+    store: SocketAddr,
+) -> Result<(ServerProcess, SocketAddr), CliError> {
     let config = folder.join("fencegate.yaml");
     let log = folder.join("gate.log");
     let mut tries_left = 3;
@@ -177,7 +180,7 @@ listeners:
 }
 
 /// Two ports that are free now.
-pub fn free_ports() -> Result<(SocketAddr, SocketAddr), CliError> {
+pub(crate) fn free_ports() -> Result<(SocketAddr, SocketAddr), CliError> {
     let listen = || std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     // Both are bound at the same time, so that they differ.
     let both = listen().and_then(|one| Ok((one.local_addr()?, listen()?.local_addr()?)));
@@ -185,12 +188,12 @@ pub fn free_ports() -> Result<(SocketAddr, SocketAddr), CliError> {
 }
 
 /// Writes a file of the demo's own.
-pub fn write_file(path: &PathBuf, text: &str) -> Result<(), CliError> {
+pub(crate) fn write_file(path: &PathBuf, text: &str) -> Result<(), CliError> {
     std::fs::write(path, text).map_err(with_context(format!("{} can't be written", path.display())))
 }
 
 /// Sends a request directly to the store, past the gate. Returns the body of the response.
-pub async fn request_store(
+pub(crate) async fn request_store(
     store: SocketAddr,
     method: &str,
     path: &str,

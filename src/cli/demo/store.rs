@@ -22,7 +22,7 @@ use crate::net::{AsyncIoAdapter, NetStream};
 
 /// Serve a folder over HTTP (what `fencegate demo` runs as its store)
 #[derive(clap::Args, Debug)]
-pub struct DemoStoreArgs {
+pub(crate) struct DemoStoreArgs {
     /// The folder; each folder in it is a bucket
     #[arg(long)]
     dir: PathBuf,
@@ -32,7 +32,7 @@ pub struct DemoStoreArgs {
 }
 
 /// Prints `listening ADDRESS`, and serves until the process is ended.
-pub fn run(args: &DemoStoreArgs) -> ExitCode {
+pub(crate) fn run(args: &DemoStoreArgs) -> ExitCode {
     super::block_on(serve(args))
 }
 

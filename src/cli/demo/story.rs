@@ -19,14 +19,14 @@ use crate::cli::error::CliError;
 use crate::cli::process::signal;
 
 /// One act. All acts have the same two bookings, and differ in how one of them could be lost.
-pub struct StoryAct {
+pub(crate) struct StoryAct {
     title: &'static str,
     bucket: &'static str,
     /// Whether A is stopped in the middle of its upload. Otherwise it is stopped before its write.
     in_upload: bool,
 }
 
-pub const WITHOUT_GATE: [StoryAct; 2] = [
+pub(crate) const WITHOUT_GATE: [StoryAct; 2] = [
     StoryAct {
         title: "1. WITHOUT THE GATE: a write that comes late",
         bucket: "late-write",
@@ -39,7 +39,7 @@ pub const WITHOUT_GATE: [StoryAct; 2] = [
     },
 ];
 
-pub const WITH_GATE: [StoryAct; 2] = [
+pub(crate) const WITH_GATE: [StoryAct; 2] = [
     StoryAct {
         title: "3. WITH THE GATE: a write that comes late",
         bucket: "fenced-write",
@@ -67,18 +67,18 @@ const FILLER_PAIRS: usize = 9_000;
 const UNBLOCKED_WRITE_MS_MAX: u128 = 1500;
 
 /// Plays the acts.
-pub struct Story {
-    pub lock: DemoLock,
-    pub store: SocketAddr,
+pub(crate) struct Story {
+    pub(crate) lock: DemoLock,
+    pub(crate) store: SocketAddr,
     /// The gate, as soon as it runs.
-    pub gate: Option<SocketAddr>,
+    pub(crate) gate: Option<SocketAddr>,
     /// How each act ended.
-    pub endings: Vec<(&'static str, String)>,
+    pub(crate) endings: Vec<(&'static str, String)>,
 }
 
 impl Story {
     /// Plays one act: A is stopped past its lease, B books, and A goes on with its write.
-    pub async fn play(&mut self, act: &StoryAct) -> Result<(), CliError> {
+    pub(crate) async fn play(&mut self, act: &StoryAct) -> Result<(), CliError> {
         heading(act.title);
         let path = self.open(act).await?;
         let mut a = self.start_worker(A, &path)?;
@@ -321,7 +321,7 @@ fn stop(a: &WorkerProcess, act: &StoryAct) -> Result<(), CliError> {
 }
 
 /// Fails unless `holds` is true. The error names the expectation, and shows `found`.
-pub fn ensure(expectation: &str, holds: bool, found: &dyn Debug) -> Result<(), CliError> {
+pub(crate) fn ensure(expectation: &str, holds: bool, found: &dyn Debug) -> Result<(), CliError> {
     match holds {
         true => Ok(()),
         false => Err(CliError::runtime(format!(

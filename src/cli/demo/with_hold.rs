@@ -24,7 +24,7 @@ echo "report of $1" | curl -sSf -T - "$STORE/nightly/report"
 "#;
 
 /// Plays this part, or says which programs are missing for it.
-pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<(), CliError> {
+pub(crate) async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<(), CliError> {
     heading("The same with a real lock, and with a script that knows nothing of tokens");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_missing = |name: &&str| !std::env::split_paths(&path).any(|folder| folder.join(name).is_file());

@@ -21,7 +21,7 @@ use crate::cli::process::with_context;
 
 /// Book one amount under the lock (what `fencegate demo` runs as its workers)
 #[derive(clap::Args, Debug)]
-pub struct DemoWorkerArgs {
+pub(crate) struct DemoWorkerArgs {
     /// Whose booking it is
     name: String,
     /// The amount to book
@@ -34,7 +34,7 @@ pub struct DemoWorkerArgs {
 }
 
 /// Does one booking.
-pub fn run(args: &DemoWorkerArgs) -> ExitCode {
+pub(crate) fn run(args: &DemoWorkerArgs) -> ExitCode {
     let booking = async {
         book(args)
             .await
@@ -94,7 +94,7 @@ fn report(step: &str) -> io::Result<String> {
 }
 
 /// The sum of all bookings of an account. `None` for an object that is damaged.
-pub fn balance(account: &str) -> Option<i64> {
+pub(crate) fn balance(account: &str) -> Option<i64> {
     let amount = |line: &str| line.strip_suffix('\n')?.split_once(' ')?.1.parse::<i64>().ok();
     account.split_inclusive('\n').map(amount).sum()
 }

@@ -4,9 +4,9 @@ use std::ffi::{CStr, CString, c_char, c_int};
 use std::mem::MaybeUninit;
 
 pub(super) struct UnixAccount {
-    pub name: CString,
-    pub uid: u32,
-    pub gid: u32,
+    pub(crate) name: CString,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
 }
 
 impl UnixAccount {

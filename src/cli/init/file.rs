@@ -26,9 +26,9 @@ enum CreatedPath {
 /// The owner and the mode of a new file, whatever the umask is.
 #[derive(Clone, Copy)]
 pub(super) struct FileOwnership {
-    pub uid: u32,
-    pub gid: u32,
-    pub mode: u32,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    pub(crate) mode: u32,
 }
 
 impl FileOwnership {

@@ -24,7 +24,7 @@ use crate::setup::draft::{ConfigDraft, UNIT_FILE, UNIT_LOG, UNIT_MARKS};
 
 /// The unit on this machine, after the checks that `init` may write its configuration.
 pub(super) struct SystemdUnit {
-    pub user: GateUser,
+    pub(crate) user: GateUser,
     /// Whether `init` writes a new configuration. Otherwise it extends the existing one.
     is_new: bool,
     /// The present text of the configuration, if that is still the package's example.

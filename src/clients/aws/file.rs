@@ -13,8 +13,8 @@ use crate::endpoint::{variable, variable_os};
 /// A parsed file. A file that is missing or can't be read counts as empty.
 #[derive(Default)]
 pub(super) struct AwsFile {
-    pub path: PathBuf,
-    pub ini: IniFile,
+    pub(crate) path: PathBuf,
+    pub(crate) ini: IniFile,
     /// The environment variable that names the file, if the file doesn't exist.
     missing_from_variable: Option<&'static str>,
     read_error: Option<ErrorKind>,
@@ -22,14 +22,14 @@ pub(super) struct AwsFile {
 
 impl AwsFile {
     /// The file that this variable names, or else the `usual` one.
-    pub fn find(variable: &'static str, usual: &str) -> AwsFile {
+    pub(crate) fn find(variable: &'static str, usual: &str) -> AwsFile {
         let named = variable_os(variable);
         let mut file = AwsFile::at(named.clone().unwrap_or_else(|| usual.into()));
         file.missing_from_variable = named.filter(|_| !file.path.exists()).map(|_| variable);
         file
     }
 
-    pub fn at(written: OsString) -> AwsFile {
+    pub(crate) fn at(written: OsString) -> AwsFile {
         let path = expand_path(written);
         let text = text_of(&path);
         AwsFile {
@@ -41,7 +41,7 @@ impl AwsFile {
     }
 
     /// Fails if the file may have settings that were not read.
-    pub fn check(&self) -> Result<(), ProfileError> {
+    pub(crate) fn check(&self) -> Result<(), ProfileError> {
         let path = self.path.clone();
         match (self.read_error, self.ini.syntax_error) {
             (Some(ErrorKind::InvalidData), _) => Err(ProfileError::NoText { path }),
@@ -56,7 +56,7 @@ impl AwsFile {
     }
 
     /// Fails if a variable names the file, and it doesn't exist.
-    pub fn check_exists(&self) -> Result<(), ProfileError> {
+    pub(crate) fn check_exists(&self) -> Result<(), ProfileError> {
         let path = self.path.clone();
         self.missing_from_variable
             .map_or(Ok(()), |variable| Err(ProfileError::Missing { variable, path }))

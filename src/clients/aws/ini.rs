@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 pub(super) struct IniFile {
     sections: Vec<IniSection>,
     /// The first line for which botocore refuses the whole file, and why. The other lines are parsed all the same.
-    pub syntax_error: Option<(usize, IniSyntaxError)>,
+    pub(crate) syntax_error: Option<(usize, IniSyntaxError)>,
 }
 
 pub(super) struct IniSection {
-    pub heading: String,
-    pub line: usize,
+    pub(crate) heading: String,
+    pub(crate) line: usize,
     /// The section's keys and values. Indented lines below a key continue its value, each after a newline.
     values: IniValues,
 }
@@ -38,7 +38,7 @@ pub(crate) enum IniSyntaxError {
 }
 
 impl IniFile {
-    pub fn read(text: &str) -> IniFile {
+    pub(crate) fn read(text: &str) -> IniFile {
         let mut reader = IniParser::default();
         let unmarked = text.strip_prefix('\u{feff}');
         reader.ini.syntax_error = unmarked.map(|_| (1, IniSyntaxError::ByteOrderMark));
@@ -52,7 +52,7 @@ impl IniFile {
     }
 
     /// The values of the last section whose heading `fits`, merged with those of `[DEFAULT]`.
-    pub fn values(&self, fits: impl Fn(&str) -> bool) -> Option<IniValues> {
+    pub(crate) fn values(&self, fits: impl Fn(&str) -> bool) -> Option<IniValues> {
         let is_wanted = |section: &&IniSection| section.heading != DEFAULTS && fits(&section.heading);
         let own = self.sections.iter().rfind(is_wanted)?;
         let defaults = self.sections.iter().filter(|section| section.heading == DEFAULTS);
@@ -64,7 +64,7 @@ impl IniFile {
         )
     }
 
-    pub fn first_with(&self, key: &str) -> Option<&IniSection> {
+    pub(crate) fn first_with(&self, key: &str) -> Option<&IniSection> {
         self.sections
             .iter()
             .find(|section| section.values.contains_key(key))

@@ -17,7 +17,7 @@ use crate::base::backoff::Backoff;
 
 #[derive(Debug)]
 pub(crate) struct AwsRole {
-    pub source: RoleSource,
+    pub(crate) source: RoleSource,
     /// The cache. It is shared across a reload, so that requests under the old configuration get new keys too.
     state: OnceLock<Arc<ArcSwap<RoleState>>>,
 }
@@ -47,37 +47,37 @@ pub(crate) struct NoKeysError(String);
 pub(crate) struct RenewalDeadline(SystemTime, Instant);
 
 impl AwsRole {
-    pub fn new(source: RoleSource) -> AwsRole {
+    pub(crate) fn new(source: RoleSource) -> AwsRole {
         let state = OnceLock::new();
         AwsRole { source, state }
     }
 
     /// Shares the cache of the role from before a reload. This must be the first use of `self`.
-    pub fn continue_from(&self, before: &AwsRole) {
+    pub(crate) fn continue_from(&self, before: &AwsRole) {
         self.state.get_or_init(|| Arc::clone(before.state()));
     }
 
     /// The keys for a signature.
-    pub fn keys(&self, now: SystemTime) -> Result<Credentials, NoKeysError> {
+    pub(crate) fn keys(&self, now: SystemTime) -> Result<Credentials, NoKeysError> {
         Ok(self.state().load().valid(now, 1)?.clone())
     }
 
     /// Checks that the keys last long enough for a request with a new, higher token. The margin is larger than that of
     /// [`AwsRole::keys`], because the gate takes time to switch to that token.
-    pub fn check(&self, now: SystemTime) -> Result<(), NoKeysError> {
+    pub(crate) fn check(&self, now: SystemTime) -> Result<(), NoKeysError> {
         self.state().load().valid(now, 2).map(drop)
     }
 
-    pub fn has_had_keys(&self) -> bool {
+    pub(crate) fn has_had_keys(&self) -> bool {
         self.state().load().cached.is_some()
     }
 
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.state().load().failure.is_some()
     }
 
     /// Fetches the keys once. After a failure the earlier keys stay. Calls must not overlap.
-    pub async fn renew(&self) -> Result<(), KeysError> {
+    pub(crate) async fn renew(&self) -> Result<(), KeysError> {
         // An attempt that hangs should leave time for another one.
         let limit = self.remaining_lifetime().filter(|left| !left.is_zero());
         let limit = limit.map_or(ATTEMPT_MAX, |left| (left / 2).clamp(ATTEMPT_MIN, ATTEMPT_MAX));
@@ -87,18 +87,18 @@ impl AwsRole {
     }
 
     /// The backoff for failed attempts. No pause is longer than 10 s.
-    pub fn retry() -> Backoff {
+    pub(crate) fn retry() -> Backoff {
         Backoff::new(2 * PAUSE_MIN, Duration::from_secs(6))
     }
 
     /// The time of the next attempt. After a failure, `retry` is the next pause of [`AwsRole::retry`].
-    pub fn next_renewal(&self, retry: Option<Duration>) -> RenewalDeadline {
+    pub(crate) fn next_renewal(&self, retry: Option<Duration>) -> RenewalDeadline {
         let pause = pause(self.remaining_lifetime(), retry);
         RenewalDeadline(SystemTime::now() + pause, Instant::now() + pause)
     }
 
     /// The time until the last keys expire. `None` if there are none, or if they never expire.
-    pub fn remaining_lifetime(&self) -> Option<Duration> {
+    pub(crate) fn remaining_lifetime(&self) -> Option<Duration> {
         let end = self.state().load().cached.as_ref()?.keys.expiry()?;
         Some(end.duration_since(SystemTime::now()).unwrap_or_default())
     }
@@ -156,7 +156,7 @@ impl std::fmt::Debug for RoleState {
 
 impl RenewalDeadline {
     /// Waits for the deadline. It polls the wall clock each second, because timers stop while a machine is suspended.
-    pub async fn reached(&self) {
+    pub(crate) async fn reached(&self) {
         while SystemTime::now() < self.0 && Instant::now() < self.1 {
             tokio::time::sleep_until(self.1.min(Instant::now() + Duration::from_secs(1))).await;
         }

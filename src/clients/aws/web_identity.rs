@@ -23,15 +23,15 @@ use crate::net::{ClientTls, ClientTlsFiles, NetStream, TlsFileError, dial, send_
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct WebIdentity {
-    pub role_arn: String,
-    pub token_file: PathBuf,
-    pub sts_url: StsUrl,
+    pub(crate) role_arn: String,
+    pub(crate) token_file: PathBuf,
+    pub(crate) sts_url: StsUrl,
     /// The CA certificates for STS. The default is those of the system.
-    pub ca_file: Option<PathBuf>,
+    pub(crate) ca_file: Option<PathBuf>,
     /// The name of the role's session. The default is `fencegate`.
-    pub session_name: Option<String>,
+    pub(crate) session_name: Option<String>,
     /// The lifetime of the keys. By default, STS chooses it.
-    pub duration: Option<Duration>,
+    pub(crate) duration: Option<Duration>,
 }
 
 /// An `http` or `https` URL with a host, and without a login and a query.
@@ -51,7 +51,7 @@ impl WebIdentity {
         read(&response.map_err(FetchKeysError::Unreachable)?, token.reveal())
     }
 
-    pub fn token(&self) -> Result<Secret, FetchKeysError> {
+    pub(crate) fn token(&self) -> Result<Secret, FetchKeysError> {
         read_token(&self.token_file).map_err(|error| FetchKeysError::TokenFile {
             path: self.token_file.clone(),
             error,
@@ -59,7 +59,7 @@ impl WebIdentity {
     }
 
     /// Loads the TLS settings for STS. `None` for an `http` URL.
-    pub fn tls(&self) -> Result<Option<ClientTls>, TlsFileError> {
+    pub(crate) fn tls(&self) -> Result<Option<ClientTls>, TlsFileError> {
         let files = ClientTlsFiles {
             ca: self.ca_file.clone(),
             pair: None,
@@ -100,7 +100,7 @@ impl WebIdentity {
 
 impl StsUrl {
     /// `HOST:PORT`.
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         format!("{}:{}", self.0.host().unwrap_or_default(), self.port())
     }
 
@@ -109,7 +109,7 @@ impl StsUrl {
     }
 
     /// Parses the URL. The error doesn't repeat the text, because that may contain a password.
-    pub fn parse(text: &str) -> Result<StsUrl, &'static str> {
+    pub(crate) fn parse(text: &str) -> Result<StsUrl, &'static str> {
         let is_sound = |url: &Uri| {
             let host = url.host().unwrap_or_default();
             let whole = url.authority();
@@ -122,7 +122,7 @@ impl StsUrl {
         )
     }
 
-    pub fn has_tls(&self) -> bool {
+    pub(crate) fn has_tls(&self) -> bool {
         self.0.scheme_str() == Some("https")
     }
 

@@ -167,7 +167,7 @@ impl FenceCore {
     /// Checks `max_step`. If `claim` would raise the fence by more than that, returns the token that it would raise
     /// from. The first token of a resource may have any size. Changes nothing.
     #[must_use]
-    pub fn leaps(&self, claim: Claim, max_step: Option<u64>) -> Option<Token> {
+    pub(crate) fn leaps(&self, claim: Claim, max_step: Option<u64>) -> Option<Token> {
         let (Claim::Token(token), Some(max_step)) = (claim, max_step) else {
             return None;
         };
@@ -293,7 +293,7 @@ impl FenceCore {
     /// Takes the response of a ledger that has finished the change. If other gates share the ledger, `mark` can differ
     /// from the requested one. `is_joined` says whether the ledger still records that this gate uses the resource (the
     /// gate has *joined* it). Without that record, the fast path admits nothing.
-    pub fn conclude(
+    pub(crate) fn conclude(
         &mut self,
         fast_path: &FastPath,
         mark: Option<Token>,
@@ -327,18 +327,18 @@ impl FenceCore {
 
     /// Whether the gate has to join the resource (record in the ledger that it uses it) before anything else happens.
     #[must_use]
-    pub fn is_unjoined(&self, fast_path: &FastPath) -> bool {
+    pub(crate) fn is_unjoined(&self, fast_path: &FastPath) -> bool {
         self.step == FenceStep::Open && fast_path.is_unjoined()
     }
 
     /// Whether a reset is under way.
     #[must_use]
-    pub fn is_resetting(&self) -> bool {
+    pub(crate) fn is_resetting(&self) -> bool {
         self.reset.is_some()
     }
 
     /// Takes the mark that a join has read from the ledger. The fence must be unjoined.
-    pub fn learn(&mut self, fast_path: &FastPath, mark: Option<Token>, is_joined: bool) {
+    pub(crate) fn learn(&mut self, fast_path: &FastPath, mark: Option<Token>, is_joined: bool) {
         assert!(self.is_unjoined(fast_path), "only an unjoined fence joins");
         self.mark = mark;
         self.highest = mark;
@@ -347,7 +347,7 @@ impl FenceCore {
     }
 
     /// Ends the doubt that would last until `until`, because the store has confirmed that the flight's session is gone.
-    pub fn prove(
+    pub(crate) fn prove(
         &mut self,
         fast_path: &FastPath,
         until: Moment,

@@ -151,7 +151,7 @@ impl FastPath {
 
     /// The present generation. It changes at the end of each raise and of each reset.
     #[must_use]
-    pub fn generation(&self) -> Generation {
+    pub(crate) fn generation(&self) -> Generation {
         Generation::of(self.word.load(Ordering::Acquire))
     }
 
@@ -170,7 +170,7 @@ impl FastPath {
 
     /// Whether the resource has no mark yet.
     #[must_use]
-    pub fn is_unmarked(&self) -> bool {
+    pub(crate) fn is_unmarked(&self) -> bool {
         self.word.load(Ordering::Acquire) & UNMARKED != 0
     }
 
@@ -178,12 +178,12 @@ impl FastPath {
     /// the fast path opens for such a token.
     #[inline]
     #[must_use]
-    pub fn is_vacant(&self) -> bool {
+    pub(crate) fn is_vacant(&self) -> bool {
         self.word.load(Ordering::Acquire) & VACANT != 0
     }
 
     /// Changes [`FastPath::is_vacant`]. The caller must hold the core's lock.
-    pub fn set_vacant(&self, is_vacant: bool) {
+    pub(crate) fn set_vacant(&self, is_vacant: bool) {
         if self.is_vacant() != is_vacant {
             self.word.fetch_xor(VACANT, Ordering::AcqRel);
         }
@@ -232,7 +232,7 @@ impl FastPath {
 
     /// Whether the gate has to join the resource before a flight can commit.
     #[must_use]
-    pub fn is_unjoined(&self) -> bool {
+    pub(crate) fn is_unjoined(&self) -> bool {
         self.word.load(Ordering::Acquire) & UNJOINED != 0
     }
 
@@ -243,7 +243,7 @@ impl FastPath {
 
     /// Makes the fence unjoined and returns true, unless it is in use or was used since the last call. The caller must
     /// hold the core's lock. The core must have no raise, no reset, and no flight whose response is lost.
-    pub fn leave(&self) -> bool {
+    pub(crate) fn leave(&self) -> bool {
         let word = self.word.fetch_or(UNUSED, Ordering::AcqRel);
         word & (SHUT | UNUSED | COUNT_MASK) == UNUSED
             && self

@@ -27,8 +27,10 @@ mod fast_path;
 mod table;
 
 pub use self::core::{ClaimComparison, FenceCore, FenceEffects, FenceStep, PersistRequest};
-pub use self::fast_path::{Claim, FastPath, Generation};
-pub use self::table::{FenceEntry, FenceHandle, FenceTable, FenceTableBuilder, FenceUsage, ResourceKey};
+pub(crate) use self::fast_path::Generation;
+pub use self::fast_path::{Claim, FastPath};
+pub(crate) use self::table::{FenceHandle, FenceUsage};
+pub use self::table::{FenceTable, FenceTableBuilder, ResourceKey};
 
 use crate::base::{Moment, Token};
 
@@ -91,7 +93,7 @@ pub enum ArrivalDecision {
 ///
 /// No mark goes to the ledger before its fence's `not_before`. That is the end of the wait after a crash (S10), or [`Moment`]
 /// zero. If `may_wait` is false, a request that would have to wait is refused before it raises anything (S7).
-pub(crate) fn arrive(
+pub fn arrive(
     fences: &mut [LockedFence<'_>],
     may_wait: bool,
     now: Moment,

@@ -13,11 +13,11 @@ use crate::decide::owner::Revision;
 
 /// A token that comes with a join. It becomes the mark at once if it is higher and no other gate uses the resource.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct ProposedToken {
+pub(crate) struct ProposedToken {
     /// The token.
-    pub level: MarkLevel,
+    pub(crate) level: MarkLevel,
     /// The largest step by which the token may raise the mark.
-    pub max_step: Option<u64>,
+    pub(crate) max_step: Option<u64>,
 }
 
 /// What the request that causes a join presents for the resource.

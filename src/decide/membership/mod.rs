@@ -17,26 +17,24 @@
 mod join_purpose;
 mod planned_op;
 mod reset_precondition;
-mod state;
+pub(crate) mod state;
 
 use std::fmt;
 
 pub(crate) use self::join_purpose::JoinPurpose;
-pub use self::join_purpose::ProposedToken;
-pub use self::planned_op::{PlannedOp, TxnCondition};
-pub(crate) use self::state::RequestedChange;
-pub use self::state::{JoinResult, LocalChange, Membership, PlannedStep};
+pub(crate) use self::planned_op::{PlannedOp, TxnCondition};
+pub(crate) use self::state::{JoinResult, Membership, PlannedStep, RequestedChange};
 use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Revision;
 
 /// Identifies one run of a gate. An id is never used again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct GateId(pub u64);
+pub(crate) struct GateId(pub(crate) u64);
 
 impl GateId {
     /// Parses an id as `Display` writes it.
     #[must_use]
-    pub fn parse(text: &str) -> Option<GateId> {
+    pub(crate) fn parse(text: &str) -> Option<GateId> {
         u64::from_str_radix(text, 16).ok().map(GateId)
     }
 }
@@ -49,18 +47,18 @@ impl fmt::Display for GateId {
 
 /// The value of a mark, or the value that a pending change will give it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct MarkLevel {
+pub(crate) struct MarkLevel {
     /// The token.
-    pub token: Token,
+    pub(crate) token: Token,
     /// How the resource's tokens are written.
-    pub format: TokenFormat,
+    pub(crate) format: TokenFormat,
     /// No known holder has this token. The mark was only raised to shut out a holder that is gone.
-    pub is_vacant: bool,
+    pub(crate) is_vacant: bool,
 }
 
 /// A change of a mark that is stored in the ledger, and waits until the gates that use the resource have left.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum PendingChange {
+pub(crate) enum PendingChange {
     /// A raise above the mark. Any gate may finish it, and only a higher raise or a reset replaces it.
     Raise(MarkLevel),
     /// An operator's reset. Only the named gate finishes it, and nothing replaces it.
@@ -69,28 +67,28 @@ pub enum PendingChange {
 
 /// What the ledger had for one resource at one moment.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct ResourceView {
+pub(crate) struct ResourceView {
     /// The mark, and the revision that wrote it.
-    pub mark: Option<(MarkLevel, Revision)>,
+    pub(crate) mark: Option<(MarkLevel, Revision)>,
     /// The pending change, and the revision that wrote it.
-    pub want: Option<(PendingChange, Revision)>,
+    pub(crate) want: Option<(PendingChange, Revision)>,
     /// The other gates that use the resource.
-    pub others: Vec<GateId>,
+    pub(crate) others: Vec<GateId>,
     /// Whether this gate has a usage record for the resource.
-    pub is_user: bool,
+    pub(crate) is_user: bool,
 }
 
 /// The facts that [`Membership::plan`] needs besides the [`ResourceView`].
 #[derive(Clone, Copy)]
-pub struct PlanContext<'a> {
+pub(crate) struct PlanContext<'a> {
     /// This gate.
-    pub me: GateId,
+    pub(crate) me: GateId,
     /// The resource's floor: its lowest valid token if it has no mark, because marks can be forgotten.
-    pub floor: Option<Token>,
+    pub(crate) floor: Option<Token>,
     /// Whether all changes of marks must wait, because an earlier run without usage records may still write anywhere.
-    pub is_held: bool,
+    pub(crate) is_held: bool,
     /// Whether a gate is known to be retired.
-    pub is_retired: &'a dyn Fn(GateId) -> bool,
+    pub(crate) is_retired: &'a dyn Fn(GateId) -> bool,
     /// Whether a gate is retired, and none of its writes to this resource can take effect any more.
-    pub is_settled: &'a dyn Fn(GateId) -> bool,
+    pub(crate) is_settled: &'a dyn Fn(GateId) -> bool,
 }

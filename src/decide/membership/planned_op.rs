@@ -13,7 +13,7 @@ use crate::decide::owner::Revision;
 /// A condition of a transaction. It sees the ledger as it was before the transaction. [`Revision`] zero means that
 /// the key doesn't exist.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum TxnCondition {
+pub(crate) enum TxnCondition {
     /// The mark has this revision.
     MarkIs(Revision),
     /// A mark exists, and `first token <= mark < second token`. Its format is comparable with the given format. The
@@ -30,7 +30,7 @@ pub enum TxnCondition {
 
 /// An operation of a transaction.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum PlannedOp {
+pub(crate) enum PlannedOp {
     /// Runs the first list of operations if all conditions hold, and the second list otherwise.
     If(Vec<TxnCondition>, Vec<PlannedOp>, Vec<PlannedOp>),
     /// Writes this gate's usage record for the resource.

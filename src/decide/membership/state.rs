@@ -16,7 +16,7 @@ use crate::decide::owner::Revision;
 
 /// A change that began at this gate.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum LocalChange {
+pub(crate) enum LocalChange {
     /// A higher token.
     Raise(MarkLevel),
     /// An operator's reset.
@@ -43,18 +43,18 @@ impl RequestedChange {
 
 /// The result of a join or of a change, for the gate's fence.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct JoinResult {
+pub(crate) struct JoinResult {
     /// The gate has a usage record, so it may admit requests that fit the mark.
-    pub is_joined: bool,
+    pub(crate) is_joined: bool,
     /// The mark.
-    pub mark: Option<MarkLevel>,
+    pub(crate) mark: Option<MarkLevel>,
     /// The pending change that has kept the gate from joining.
-    pub want: Option<PendingChange>,
+    pub(crate) want: Option<PendingChange>,
 }
 
 /// What the gate has to do next for a resource.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum PlannedStep {
+pub(crate) enum PlannedStep {
     /// Nothing.
     Rest,
     /// Wait for other gates, and read the view from time to time.
@@ -82,7 +82,7 @@ enum MembershipGoal {
 
 /// The state of one gate for one resource.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Membership {
+pub(crate) struct Membership {
     goal: MembershipGoal,
     /// The change that began at this gate, if there is one.
     own: Option<LocalChange>,
@@ -105,7 +105,7 @@ impl Membership {
     }
 
     /// Sets the goal to leave. The fence must already be unjoined, so that it admits nothing more.
-    pub fn leave(&mut self) {
+    pub(crate) fn leave(&mut self) {
         if self.goal == MembershipGoal::Joined {
             self.own = None;
             self.set_goal(MembershipGoal::Leave);
@@ -113,7 +113,7 @@ impl Membership {
     }
 
     /// Tells the other gates of a higher token, while this gate still drains or waits.
-    pub fn announce(&mut self, level: MarkLevel) {
+    pub(crate) fn announce(&mut self, level: MarkLevel) {
         if matches!(self.goal, MembershipGoal::Joined | MembershipGoal::Conclude) {
             self.adopt(LocalChange::Raise(level));
         }
@@ -121,7 +121,7 @@ impl Membership {
 
     /// Sets the goal to finish a change. The fence must have stopped admitting requests, and must have drained. If
     /// `own` is `None`, the change is another gate's.
-    pub fn conclude(&mut self, own: Option<LocalChange>) {
+    pub(crate) fn conclude(&mut self, own: Option<LocalChange>) {
         own.into_iter().for_each(|own| self.adopt(own));
         self.set_goal(MembershipGoal::Conclude);
     }
@@ -157,7 +157,7 @@ impl Membership {
     }
 
     /// Takes a failure of the ledger. The fence gets an error, and retries a change by itself.
-    pub fn fail(&mut self) {
+    pub(crate) fn fail(&mut self) {
         if matches!(
             self.goal,
             MembershipGoal::Join(_) | MembershipGoal::ForceJoin(_) | MembershipGoal::Conclude
@@ -168,7 +168,7 @@ impl Membership {
     }
 
     /// Takes the notification of a pending change. Returns true if the fence has to be notified too.
-    pub fn hear(&mut self, pending: PendingChange, revision: Revision) -> bool {
+    pub(crate) fn hear(&mut self, pending: PendingChange, revision: Revision) -> bool {
         let known = [
             self.view.mark.map(|mark| mark.1),
             self.view.want.map(|pending| pending.1),
@@ -182,25 +182,25 @@ impl Membership {
 
     /// The latest view.
     #[must_use]
-    pub fn view(&self) -> &ResourceView {
+    pub(crate) fn view(&self) -> &ResourceView {
         &self.view
     }
 
     /// Whether the membership has no state left, so that it can be dropped.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.goal == MembershipGoal::Unjoined && self.own.is_none()
     }
 
     /// Whether the gate uses the resource, and has not drained.
     #[must_use]
-    pub fn is_joined(&self) -> bool {
+    pub(crate) fn is_joined(&self) -> bool {
         self.goal == MembershipGoal::Joined
     }
 
     /// Whether a change has begun at this gate.
     #[must_use]
-    pub fn has_own(&self) -> bool {
+    pub(crate) fn has_own(&self) -> bool {
         self.own.is_some()
     }
 
@@ -228,7 +228,7 @@ impl Membership {
 
     /// The next step. The goal must not change between this call and [`Membership::see`].
     #[must_use]
-    pub fn plan(&self, context: &PlanContext<'_>) -> PlannedStep {
+    pub(crate) fn plan(&self, context: &PlanContext<'_>) -> PlannedStep {
         match self.goal {
             MembershipGoal::Unjoined => PlannedStep::Rest,
             MembershipGoal::Join(purpose) => PlannedStep::Do(purpose.txn_ops(false, context)),
@@ -386,7 +386,7 @@ impl Membership {
 
     /// Takes the view after the planned transaction, or a later view if the plan was to wait. Returns the result for
     /// the fence, if there is one now.
-    pub fn see(&mut self, view: ResourceView, context: &PlanContext<'_>) -> Option<JoinResult> {
+    pub(crate) fn see(&mut self, view: ResourceView, context: &PlanContext<'_>) -> Option<JoinResult> {
         self.view = view;
         self.is_view_outdated = false;
         let ResourceView {

@@ -33,7 +33,7 @@ pub struct ClientAllowlist {
     /// The networks; empty for every address.
     pub cidr: Box<[IpNet]>,
     /// The pattern that the client's certificate must match; `None` if the client needs no certificate.
-    pub client_cert: Option<CertPattern>,
+    pub(crate) client_cert: Option<CertPattern>,
 }
 
 /// A pattern for one name of a certificate.
@@ -55,7 +55,7 @@ enum CertNameKind {
 impl ClientAllowlist {
     /// Whether this client may present tokens.
     #[must_use]
-    pub fn fits(&self, from: &ClientIdentity<'_>) -> bool {
+    pub(crate) fn fits(&self, from: &ClientIdentity<'_>) -> bool {
         let known = self
             .client_cert
             .as_ref()
@@ -65,7 +65,7 @@ impl ClientAllowlist {
 
     /// Whether the address is in one of the networks.
     #[must_use]
-    pub fn fits_address(&self, ip: IpAddr) -> bool {
+    pub(crate) fn fits_address(&self, ip: IpAddr) -> bool {
         // A socket of both families shows an IPv4 address as an IPv6 one.
         let ip = ip.to_canonical();
         self.cidr.is_empty() || self.cidr.iter().any(|net| net.contains(&ip))
@@ -77,7 +77,7 @@ impl CertPattern {
     ///
     /// # Errors
     /// The text says what is wrong, and how to write the pattern.
-    pub fn parse(text: &str) -> Result<CertPattern, String> {
+    pub(crate) fn parse(text: &str) -> Result<CertPattern, String> {
         let kinds = [
             ("CN=", CertNameKind::Common),
             ("SAN=DNS:", CertNameKind::Dns),
@@ -100,13 +100,13 @@ impl CertPattern {
 
     /// The pattern as written in the configuration.
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.text
     }
 
     /// Whether one of the certificate's names fits.
     #[must_use]
-    pub fn fits(&self, cert: &ClientCert) -> bool {
+    pub(crate) fn fits(&self, cert: &ClientCert) -> bool {
         match self.name {
             CertNameKind::Common => cert
                 .common_name

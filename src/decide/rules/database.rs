@@ -13,7 +13,7 @@ mod uncompared;
 use std::ops::Deref;
 
 pub(crate) use self::locks::LoginLabel;
-pub use self::source::{LoginField, LoginSource};
+pub(crate) use self::source::{LoginField, LoginSource};
 use super::fold::{fold, folded};
 use super::glob::fits;
 use super::index::{IndexField, IndexValue};
@@ -30,48 +30,48 @@ use crate::base::{Reason, TokenFormat};
 #[derive(Debug, Default)]
 pub struct DatabaseRules {
     /// The rules, in order. The first rule that matches a login applies to the session.
-    pub rules: Box<[DatabaseRule]>,
+    pub(crate) rules: Box<[DatabaseRule]>,
     /// What happens to sessions that no rule matches.
-    pub unmatched: UnmatchedPolicy,
+    pub(crate) unmatched: UnmatchedPolicy,
     /// The settings that the listeners of all protocols give their rules.
-    pub listener: ListenerTerms,
+    pub(crate) listener: ListenerTerms,
     /// The rules of earlier configurations that named resources differently.
-    pub former: FormerRules<DatabaseRules>,
+    pub(crate) former: FormerRules<DatabaseRules>,
     /// Set by [`DatabaseRules::with_shortcuts`].
-    pub shortcuts: RuleShortcuts,
+    pub(crate) shortcuts: RuleShortcuts,
 }
 
 /// One rule.
 #[derive(Debug)]
-pub struct DatabaseRule {
+pub(crate) struct DatabaseRule {
     /// The settings that the rules of all protocols share.
-    pub terms: RuleTerms,
+    pub(crate) terms: RuleTerms,
     /// The patterns for the database's name, in which `*` stands for any characters. Only a rule that denies can have
     /// several.
-    pub databases: Box<[String]>,
+    pub(crate) databases: Box<[String]>,
     /// The pattern for the user's name, in which `*` stands for any characters.
-    pub user: String,
+    pub(crate) user: String,
     /// A session without a token for its resources starts as read-only, and no token is checked for it.
-    pub read_only_without_token: bool,
+    pub(crate) read_only_without_token: bool,
     /// With `scope: transaction`, the further statements that need no token.
-    pub harmless_statements: Vec<String>,
+    pub(crate) harmless_statements: Vec<String>,
     /// The fences: at least one, unless the rule denies.
-    pub fences: Box<[DatabaseFence]>,
+    pub(crate) fences: Box<[DatabaseFence]>,
 }
 
 /// One fence of a rule.
 #[derive(Clone, Debug)]
 pub struct DatabaseFence {
     /// How the resource is named.
-    pub resource: ResourceNaming,
+    pub(crate) resource: ResourceNaming,
     /// Where the token comes from.
-    pub token: LoginSource,
+    pub(crate) token: LoginSource,
     /// Whether the token is removed from the user's name before the server gets that name.
-    pub strip: bool,
+    pub(crate) strip: bool,
     /// How the tokens are written.
-    pub format: TokenFormat,
+    pub(crate) format: TokenFormat,
     /// The most by which a token may exceed the resource's highest token; `None` for no limit.
-    pub max_step: Option<u64>,
+    pub(crate) max_step: Option<u64>,
 }
 
 /// How a resource is named.
@@ -85,23 +85,23 @@ pub enum ResourceNaming {
 
 /// What a client has said about its session.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct DatabaseLogin {
+pub(crate) struct DatabaseLogin {
     /// The user's name.
-    pub user: String,
+    pub(crate) user: String,
     /// The database's name; empty if there is none.
-    pub database: String,
+    pub(crate) database: String,
     /// The startup options or the connection attributes.
-    pub settings: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(crate) settings: Vec<(Vec<u8>, Vec<u8>)>,
     /// The TLVs of the PROXY header.
-    pub tlvs: Vec<(u8, Vec<u8>)>,
+    pub(crate) tlvs: Vec<(u8, Vec<u8>)>,
     /// A token that the client has sent after the login. It replaces the token of the rule's first fence.
-    pub renewed: Option<Vec<u8>>,
+    pub(crate) renewed: Option<Vec<u8>>,
 }
 
 impl DatabaseRules {
     /// The first rule that matches this login.
     #[must_use]
-    pub fn rule_of(&self, login: &DatabaseLogin) -> Option<&DatabaseRule> {
+    pub(crate) fn rule_of(&self, login: &DatabaseLogin) -> Option<&DatabaseRule> {
         let value_of = |field: &IndexField| match field {
             IndexField::User => IndexValue::folded(&login.user),
             _ => IndexValue::folded(&login.database),
@@ -209,7 +209,7 @@ impl DatabaseRules {
 
     /// Whether some rule needs a PROXY header.
     #[must_use]
-    pub fn reads_tlvs(&self) -> bool {
+    pub(crate) fn reads_tlvs(&self) -> bool {
         let mut fences = self.rules.iter().flat_map(|rule| &rule.fences);
         fences.any(|fence| {
             fence.token.is_tlv() || matches!(&fence.resource, ResourceNaming::Client(by) if by.is_tlv())
@@ -218,7 +218,7 @@ impl DatabaseRules {
 
     /// Whether the PROXY header alone decides about every session.
     #[must_use]
-    pub fn reads_only_tlvs(&self) -> bool {
+    pub(crate) fn reads_only_tlvs(&self) -> bool {
         let is_blind = |fence: &DatabaseFence| match &fence.resource {
             ResourceNaming::Template(text) => fence.token.is_tlv() && !text.contains('{'),
             ResourceNaming::Client(by) => fence.token.is_tlv() && by.is_tlv(),
@@ -240,7 +240,7 @@ impl Deref for DatabaseRule {
 impl DatabaseRule {
     /// The user's name as the server gets it.
     #[must_use]
-    pub fn user_for_server(&self, login: &DatabaseLogin) -> String {
+    pub(crate) fn user_for_server(&self, login: &DatabaseLogin) -> String {
         self.user_without(login, |fence| fence.strip)
     }
 
@@ -411,7 +411,7 @@ impl ResourceNaming {
     ///
     /// # Errors
     /// The text says what is wrong, and how to write the template.
-    pub fn template(text: &str) -> Result<ResourceNaming, String> {
+    pub(crate) fn template(text: &str) -> Result<ResourceNaming, String> {
         for piece in split(text)? {
             if let TemplatePiece::Placeholder(name) = piece
                 && !matches!(name, "database" | "user")

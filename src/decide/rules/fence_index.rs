@@ -15,19 +15,19 @@ use crate::base::TokenFormat;
 #[derive(Clone, Debug)]
 pub struct FenceSummary {
     /// The rule's name.
-    pub rule: Arc<str>,
+    pub(crate) rule: Arc<str>,
     /// The rule's mode.
-    pub mode: RuleMode,
+    pub(crate) mode: RuleMode,
     /// The names that the fence can give to resources.
-    pub shape: NameShape,
+    pub(crate) shape: NameShape,
     /// How the tokens are written.
-    pub format: TokenFormat,
+    pub(crate) format: TokenFormat,
     /// Whether names that differ only in letter case are the same.
-    pub fold_case: bool,
+    pub(crate) fold_case: bool,
     /// The largest step by which a token may raise the mark; `None` for no limit.
-    pub max_step: Option<u64>,
+    pub(crate) max_step: Option<u64>,
     /// How long an unused mark is kept; `None` for ever.
-    pub forget_after: Option<Duration>,
+    pub(crate) forget_after: Option<Duration>,
 }
 
 /// A list of fences with an index of their names.

@@ -45,7 +45,7 @@ impl<R> Default for FormerRules<R> {
 
 impl<R> FormerRules<R> {
     /// The earlier rules that named resources differently. Each request is also fenced under their names.
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<R>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<R>> {
         let renamed = self
             .all()
             .filter(|earlier| earlier.renaming == RenameEffect::Renamed);
@@ -54,7 +54,7 @@ impl<R> FormerRules<R> {
 
     /// Whether no earlier rules gave requests other names.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.iter().next().is_none()
     }
 

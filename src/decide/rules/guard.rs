@@ -11,13 +11,13 @@ use super::{NameShape, ShapePart};
 
 /// One entry of `locks`, which maps resource names to lock names. Several resources may have the same lock.
 #[derive(Clone, Debug)]
-pub struct LockNames {
+pub(crate) struct LockNames {
     resources: ResourceMatcher,
     lock: Box<[LockNamePart]>,
     /// The text with which the names of all these locks begin.
-    pub prefix: String,
+    pub(crate) prefix: String,
     /// The names of the resources.
-    pub shape: NameShape,
+    pub(crate) shape: NameShape,
     /// The entry has `required: true`, so a write must name its lock.
     pub(crate) is_required: bool,
 }
@@ -154,7 +154,7 @@ impl LockNames {
     ///
     /// # Errors
     /// The text says what is wrong, and how to write the templates.
-    pub fn parse(resource: &str, lock: &str) -> Result<LockNames, String> {
+    pub(crate) fn parse(resource: &str, lock: &str) -> Result<LockNames, String> {
         let mut names = Vec::new();
         let mut parts = Vec::new();
         let mut texts = vec![String::new()];
@@ -192,14 +192,14 @@ impl LockNames {
 
     /// Whether one of these locks guards the resource.
     #[must_use]
-    pub fn guard(&self, resource: &str) -> bool {
+    pub(crate) fn guard(&self, resource: &str) -> bool {
         self.of(resource).is_some()
     }
 
     /// The name of the resource's lock. `None` if this entry doesn't cover the resource, or if a lock service could
     /// refuse the name or read it as another one.
     #[must_use]
-    pub fn lock_of(&self, resource: &str) -> Option<String> {
+    pub(crate) fn lock_of(&self, resource: &str) -> Option<String> {
         let lock = self.of(resource)?.name();
         let is_odd =
             lock.split('/').any(|part| matches!(part, "." | "..")) || lock.contains(char::is_control);
@@ -221,7 +221,7 @@ impl LockNames {
 
     /// The text with which the names of all these resources begin.
     #[must_use]
-    pub fn resource_prefix(&self) -> &str {
+    pub(crate) fn resource_prefix(&self) -> &str {
         self.shape.as_str().split('{').next().unwrap_or_default()
     }
 }

@@ -8,9 +8,9 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
-mod allow;
+pub(crate) mod allow;
 mod client_locks;
-pub mod database;
+pub(crate) mod database;
 mod fence_index;
 mod fold;
 mod foreign_syntax;
@@ -18,31 +18,31 @@ mod forgetting;
 mod former;
 mod glob;
 mod guard;
-mod http;
+pub(crate) mod http;
 mod id_type;
 mod index;
 mod name_pattern;
 mod near_miss;
 mod overlap;
-mod raw_token;
-pub mod redis;
+pub(crate) mod raw_token;
+pub(crate) mod redis;
 mod rename;
 mod scope;
 mod scratch;
 mod shadow;
 mod shape;
 mod shortcuts;
-mod tcp;
+pub(crate) mod tcp;
 mod template_syntax;
 mod token_kinds;
-mod url;
+pub(crate) mod url;
 pub(crate) mod verdict;
 
 use std::ops::Deref;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-pub use self::allow::{CertPattern, ClientAllowlist, ClientIdentity};
+pub(crate) use self::allow::{CertPattern, ClientAllowlist, ClientIdentity};
 pub(crate) use self::client_locks::{
     BY_LOCK, ClientLocks, LIST_BYTES_MAX, LOCKS_MAX, RawFieldValue, changes_locks,
 };
@@ -52,31 +52,28 @@ pub(crate) use self::foreign_syntax::{PatternKind, warning_about_glob};
 pub(crate) use self::forgetting::{ForgetPolicy, MarkExpiry, VERIFY_INFIX};
 pub use self::former::FormerRules;
 pub(crate) use self::former::take_over;
-pub use self::guard::LockNames;
-pub(crate) use self::guard::{LockMappings, NAME_BYTES_MAX};
+pub(crate) use self::guard::{LockMappings, LockNames, NAME_BYTES_MAX};
 pub(crate) use self::http::{
-    BodyCondition, BodyTerms, IdSource, NamedCapture, PathFrom, RequestContent, S3Extraction,
-    check_capture_name,
-};
-pub use self::http::{
-    HeadMatch, HostPattern, HttpFence, HttpRule, HttpRuleInput, HttpRules, HttpTokenCarrier, PathPattern,
-    RequestConditions, ResourceTemplate, SAFE_METHODS, TokenSource, ValuePattern, is_field_name, why,
+    BodyCondition, BodyTerms, HeadMatch, HostPattern, HttpFence, HttpRule, HttpRuleInput, HttpRules,
+    HttpTokenCarrier, IdSource, NamedCapture, PathFrom, PathPattern, RequestConditions, RequestContent,
+    ResourceTemplate, S3Extraction, SAFE_METHODS, TokenSource, ValuePattern, check_capture_name,
+    is_field_name, why,
 };
 pub(crate) use self::id_type::IdType;
-pub use self::index::RuleConstraints;
+pub(crate) use self::index::RuleConstraints;
 pub(crate) use self::name_pattern::NamePattern;
 pub(crate) use self::near_miss::NearMiss;
 pub use self::overlap::RenameEffect;
 pub(crate) use self::overlap::{covered_rules, earlier_overlaps};
-pub use self::raw_token::{RawToken, TokenPattern};
+pub(crate) use self::raw_token::{RawToken, TokenPattern};
 pub(crate) use self::rename::FenceRename;
-pub use self::scope::TokenScope;
+pub(crate) use self::scope::TokenScope;
 pub use self::scratch::RuleScratch;
 pub(crate) use self::shadow::ShadowingRules;
-pub use self::shape::{NameShape, ShapePart};
-pub use self::tcp::{SessionOpening, TcpFence, TcpResource, TcpRule, TcpToken};
-pub use self::token_kinds::{IncomparableMarks, TokenKinds};
-pub use self::url::{domains::S3Domains, path::PathStrictness};
+pub(crate) use self::shape::{NameShape, ShapePart};
+pub(crate) use self::tcp::{SessionOpening, TcpFence, TcpResource, TcpRule, TcpToken};
+pub(crate) use self::token_kinds::{IncomparableMarks, TokenKinds};
+pub(crate) use self::url::{domains::S3Domains, path::PathStrictness};
 use crate::base::TokenFormat;
 
 /// What happens to requests that no rule matches.
@@ -109,7 +106,7 @@ pub enum UnmatchedPolicy {
 
 /// The settings outside the key `rules` that apply to all rules of a listener.
 #[derive(Clone, Debug, Default)]
-pub struct ListenerTerms {
+pub(crate) struct ListenerTerms {
     /// Which lock guards which resource.
     pub(crate) guards: Arc<LockMappings>,
     /// The listener has `mode: observe`.
@@ -281,7 +278,7 @@ pub enum RuleMode {
 impl RuleMode {
     /// The word in the configuration and in metrics.
     #[must_use]
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             RuleMode::Enforce => "enforce",
             RuleMode::Observe => "observe",

@@ -12,7 +12,7 @@ pub struct RuleScratch {
     pub(super) segments: PathSegments,
     /// The request's second path, such as the target of a copy.
     pub(super) destination: PathSegments,
-    pub(crate) claims: RequestClaims,
+    pub claims: RequestClaims,
     /// Asks the rules to describe in `near_miss` the next write that no rule matches.
     pub(super) wants_near_miss: bool,
     pub(super) near_miss: Option<Box<NearMiss>>,

@@ -8,7 +8,7 @@ use super::index::PatternSketch;
 
 /// The names that a rule can give to resources.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NameShape {
+pub(crate) struct NameShape {
     /// The template as written in the configuration.
     text: Box<str>,
     parts: Box<[ShapePart]>,
@@ -18,7 +18,7 @@ pub struct NameShape {
 
 /// One part of a name.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum ShapePart {
+pub(crate) enum ShapePart {
     /// This text.
     Text(Box<str>),
     /// One or more characters, none of them a slash.
@@ -30,7 +30,7 @@ pub enum ShapePart {
 impl NameShape {
     /// A shape that the configuration writes as `text`.
     #[must_use]
-    pub fn new(text: &str, parts: impl IntoIterator<Item = ShapePart>) -> NameShape {
+    pub(crate) fn new(text: &str, parts: impl IntoIterator<Item = ShapePart>) -> NameShape {
         NameShape {
             text: text.into(),
             parts: parts.into_iter().collect(),
@@ -40,19 +40,19 @@ impl NameShape {
 
     /// The shape as the configuration writes it.
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.text
     }
 
     /// Whether some name fits both shapes.
     #[must_use]
-    pub fn overlaps(&self, other: &NameShape, fold_case: bool) -> bool {
+    pub(crate) fn overlaps(&self, other: &NameShape, fold_case: bool) -> bool {
         some_text_fits(&self.atoms(fold_case), &other.atoms(fold_case))
     }
 
     /// Whether a resource could get this name.
     #[must_use]
-    pub fn could_name(&self, name: &str, fold_case: bool) -> bool {
+    pub(crate) fn could_name(&self, name: &str, fold_case: bool) -> bool {
         let name: Vec<ShapeAtom> = name.chars().map(ShapeAtom::one).collect();
         some_text_fits(&self.atoms(fold_case), &name)
     }

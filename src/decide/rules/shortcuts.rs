@@ -13,7 +13,7 @@ use super::{AnyRule, UnmatchedPolicy};
 
 /// The precomputed data of one list of rules. Each method must be called with that same list.
 #[derive(Debug, Default)]
-pub struct RuleShortcuts {
+pub(crate) struct RuleShortcuts {
     precomputed: OnceLock<Arc<PrecomputedRules>>,
 }
 

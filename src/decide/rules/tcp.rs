@@ -23,13 +23,13 @@ use crate::base::{Reason, TokenFormat, TokenLabels};
 #[derive(Debug)]
 pub struct TcpRule {
     /// The settings that the rules of all protocols share.
-    pub terms: RuleTerms,
+    pub(crate) terms: RuleTerms,
     /// The fences: at least one.
     pub fences: Box<[TcpFence]>,
     /// The settings that the listeners of all protocols give their rules.
-    pub listener: ListenerTerms,
+    pub(crate) listener: ListenerTerms,
     /// The rules of earlier configurations that named resources differently.
-    pub former: FormerRules<TcpRule>,
+    pub(crate) former: FormerRules<TcpRule>,
 }
 
 /// One fence of the rule.
@@ -40,7 +40,7 @@ pub struct TcpFence {
     /// Where the token comes from.
     pub token: TcpToken,
     /// How the tokens are written.
-    pub format: TokenFormat,
+    pub(crate) format: TokenFormat,
     /// The largest step by which a token may raise the mark; `None` for no limit.
     pub max_step: Option<u64>,
 }
@@ -67,11 +67,11 @@ pub enum TcpToken {
 
 /// What a client sends before the session itself.
 #[derive(Clone, Copy, Debug)]
-pub struct SessionOpening<'a> {
+pub(crate) struct SessionOpening<'a> {
     /// The kinds and values of the TLVs in the PROXY header, in order.
-    pub tlvs: &'a [(u8, &'a [u8])],
+    pub(crate) tlvs: &'a [(u8, &'a [u8])],
     /// The resource in the preface, and the token, if there is one.
-    pub preface: Option<(&'a str, Option<&'a str>)>,
+    pub(crate) preface: Option<(&'a str, Option<&'a str>)>,
 }
 
 impl Deref for TcpRule {
@@ -142,14 +142,14 @@ fn compare(after: &TcpRule, before: &TcpRule) -> RulesComparison {
 impl TcpRule {
     /// Whether the rule needs a preface.
     #[must_use]
-    pub fn reads_preface(&self) -> bool {
+    pub(crate) fn reads_preface(&self) -> bool {
         let reads = |f: &TcpFence| f.resource == TcpResource::Preface || f.token == TcpToken::Preface;
         self.fences.iter().any(reads)
     }
 
     /// Whether the rule needs a TLV.
     #[must_use]
-    pub fn reads_tlvs(&self) -> bool {
+    pub(crate) fn reads_tlvs(&self) -> bool {
         let reads =
             |f: &TcpFence| matches!(f.resource, TcpResource::Tlv(_)) || matches!(f.token, TcpToken::Tlv(_));
         self.fences.iter().any(reads)
@@ -252,7 +252,7 @@ impl TcpFence {
 impl TcpResource {
     /// The names that a session can have.
     #[must_use]
-    pub fn shape(&self) -> NameShape {
+    pub(crate) fn shape(&self) -> NameShape {
         match self {
             TcpResource::Fixed(name) => NameShape::new(name, [ShapePart::Text(name.clone())]),
             TcpResource::Tlv(kind) => NameShape::new(&format!("{{proxy_tlv {kind:#04x}}}"), [ShapePart::Any]),

@@ -9,14 +9,14 @@ use crate::base::TokenFormat;
 /// The fences of all enforcing rules, by their kind of token. A fence is the part of a rule that names a resource and
 /// reads its token. Rules that only observe are left out, because they keep separate marks.
 #[derive(Clone, Debug, Default)]
-pub struct TokenKinds {
+pub(crate) struct TokenKinds {
     numbers: FenceIndex,
     pairs: FenceIndex,
 }
 
 /// Collects the stored marks that can't be compared with the tokens of the rules.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct IncomparableMarks {
+pub(crate) struct IncomparableMarks {
     /// Descriptions of the first few marks.
     shown: Vec<String>,
     count: usize,
@@ -25,7 +25,7 @@ pub struct IncomparableMarks {
 impl TokenKinds {
     /// Keeps the fences that enforce.
     #[must_use]
-    pub fn of(fences: impl IntoIterator<Item = FenceSummary>) -> TokenKinds {
+    pub(crate) fn of(fences: impl IntoIterator<Item = FenceSummary>) -> TokenKinds {
         let enforced = fences.into_iter().filter(|fence| fence.mode == RuleMode::Enforce);
         let (pairs, numbers): (Vec<_>, Vec<_>) =
             enforced.partition(|fence| fence.format == TokenFormat::Pair);
@@ -37,7 +37,7 @@ impl TokenKinds {
 
     /// The first fence that could name this resource and has tokens of another kind than `format`.
     #[must_use]
-    pub fn other(&self, resource: &str, format: TokenFormat) -> Option<&FenceSummary> {
+    pub(crate) fn other(&self, resource: &str, format: TokenFormat) -> Option<&FenceSummary> {
         self.fences_of_other_kind(format).first_naming(resource)
     }
 
@@ -59,7 +59,7 @@ impl TokenKinds {
 
 impl IncomparableMarks {
     /// Checks one stored mark.
-    pub fn check_mark(&mut self, kinds: &TokenKinds, resource: &str, format: TokenFormat) {
+    pub(crate) fn check_mark(&mut self, kinds: &TokenKinds, resource: &str, format: TokenFormat) {
         let Some(other) = kinds.other(resource, format) else {
             return;
         };
@@ -81,7 +81,7 @@ impl IncomparableMarks {
 
     /// What is wrong, and how to repair it. `None` if every mark can be compared.
     #[must_use]
-    pub fn complaint(&self) -> Option<String> {
+    pub(crate) fn complaint(&self) -> Option<String> {
         if self.count == 0 {
             return None;
         }

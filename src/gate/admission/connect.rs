@@ -63,7 +63,10 @@ pub async fn connect(
 ///
 /// # Errors
 /// There is no connection.
-pub async fn connect_early(pool: &UpstreamPool, purpose: ConnPurpose) -> Result<UpstreamConn, Refusal> {
+pub(crate) async fn connect_early(
+    pool: &UpstreamPool,
+    purpose: ConnPurpose,
+) -> Result<UpstreamConn, Refusal> {
     let connected = pool.connect(purpose, pool.upstream().connect_timeout).await;
     connected.map_err(|why| no_connection_refusal(pool, &why, false))
 }

@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 
-pub(crate) use self::connect::no_connection_refusal;
-pub use self::connect::{connect, connect_early};
+pub use self::connect::connect;
+pub(crate) use self::connect::{connect_early, no_connection_refusal};
 pub use self::refusal::Refusal;
 pub(crate) use self::refusal::report;
 use crate::base::Reason;
@@ -35,7 +35,7 @@ use crate::observe::statement::RawStatement;
 use crate::observe::{DecisionCounters, ListenerWarnings};
 
 /// The claims of a request in the form that the [`Keeper`] compares with the marks, one for each resource.
-pub type ResourceClaims<'a> = SmallVec<FenceClaim<'a>, 2>;
+pub(crate) type ResourceClaims<'a> = SmallVec<FenceClaim<'a>, 2>;
 
 /// Converts one claim into the keeper's form.
 #[inline]
@@ -96,9 +96,9 @@ pub struct AdmittedRequest<'k> {
     /// The request's flight, which is needed to send it.
     pub flight: Flight<'k>,
     /// The request was the first to present its token.
-    pub raised: bool,
+    pub(crate) raised: bool,
     /// If the rule only observes: the refusal that an enforcing rule would have given.
-    pub observed: Option<Refusal>,
+    pub(crate) observed: Option<Refusal>,
 }
 
 impl AdmittedRequest<'_> {
@@ -346,7 +346,7 @@ impl<'a> WaitingRequest<'a> {
 ///
 /// # Errors
 /// The request may not go through.
-pub async fn wait<'k>(
+pub(crate) async fn wait<'k>(
     keeper: &Keeper,
     mut admission: PendingAdmission<'k, '_>,
     resource_claims: &[FenceClaim<'_>],

@@ -52,7 +52,7 @@ pub(crate) struct ProbeTarget {
 impl UpstreamConn {
     /// A copy of `upstream` that is pinned to this connection's address. The host name may lead to other servers too.
     #[must_use]
-    pub fn same_server(&self, upstream: &UpstreamConfig) -> UpstreamConfig {
+    pub(crate) fn same_server(&self, upstream: &UpstreamConfig) -> UpstreamConfig {
         let server = upstream.at(self.server().unwrap_or(&upstream.url));
         // The socket forgets its peer when it is reset.
         let registered = self.registration.as_ref().and_then(|it| it.to.address);

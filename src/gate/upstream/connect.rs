@@ -18,7 +18,7 @@ use crate::net::{NetStream, dial_with};
 ///
 /// # Errors
 /// No address could be connected within `connect_timeout`.
-pub async fn connect(upstream: &UpstreamConfig) -> io::Result<NetStream> {
+pub(crate) async fn connect(upstream: &UpstreamConfig) -> io::Result<NetStream> {
     let attempt = async {
         match &upstream.url.target {
             UpstreamTarget::Unix { path } => Ok(NetStream::unix(UnixStream::connect(path).await?)),

@@ -34,17 +34,19 @@ use std::io;
 use std::time::{Duration, Instant};
 
 pub(crate) use self::address::{ProbeTarget, RecordedAddress, SessionProber};
-pub use self::connect::connect;
+pub(crate) use self::connect::connect;
 pub(crate) use self::own_login::OwnLoginStatus;
 pub(crate) use self::polling::{PollError, PollResult, PollTimes, PolledServer, keep_polling};
-pub use self::pool::{PoolError, UpstreamPool};
+pub(crate) use self::pool::PoolError;
+pub use self::pool::UpstreamPool;
 pub(crate) use self::primary::{PrimarySearch, PrimaryTracker, SearchHandle, UpstreamStatus};
-pub use self::probe::{UpstreamProbeError, probe};
+pub use self::probe::UpstreamProbeError;
+pub(crate) use self::probe::probe;
 use self::route::RouteRegistration;
 pub(crate) use self::route::{ConnDestination, UpstreamRoute};
 use self::silence::SilenceWatch;
-pub(crate) use self::slots::ReservePriority;
-pub use self::slots::{ConnPurpose, ConnSlot, ConnSlots, limit_connections};
+pub use self::slots::ConnPurpose;
+pub(crate) use self::slots::{ConnSlot, ConnSlots, ReservePriority, limit_connections};
 pub(crate) use self::writable::{PostgresTimeline, ServerRole, search_writable};
 use crate::base::ByteBuf;
 use crate::marks::keeper::{Flight, FlightCut};
@@ -155,7 +157,7 @@ impl UpstreamConn {
     }
 
     /// Like [`UpstreamConn::send`], for bytes in a kernel pipe. If the pipe is dropped, none of its bytes are sent.
-    pub fn send_spliced(
+    pub(crate) fn send_spliced(
         &mut self,
         flight: &mut Flight<'_>,
         pipe: &mut SplicePipe,
@@ -220,7 +222,7 @@ impl UpstreamConn {
 
     /// Sends from the front of a session's `outbox`. Any byte of a session may take effect, so the flight is checked
     /// before each write.
-    pub fn carry(&mut self, flight: &mut Flight<'_>, outbox: &mut ByteBuf) -> SendOutcome {
+    pub(crate) fn carry(&mut self, flight: &mut Flight<'_>, outbox: &mut ByteBuf) -> SendOutcome {
         if outbox.is_empty() {
             return SendOutcome::All;
         }
@@ -231,7 +233,7 @@ impl UpstreamConn {
     }
 
     /// Like [`UpstreamConn::carry`], for bytes in a kernel pipe. If the pipe is dropped, none of its bytes are sent.
-    pub fn pour(&mut self, flight: &mut Flight<'_>, pipe: &mut SplicePipe) -> SendOutcome {
+    pub(crate) fn pour(&mut self, flight: &mut Flight<'_>, pipe: &mut SplicePipe) -> SendOutcome {
         match flight.go_on() {
             Ok(()) => self.send_spliced(flight, pipe, false, true),
             Err(cut) => SendOutcome::Cut(cut),
@@ -242,7 +244,11 @@ impl UpstreamConn {
     ///
     /// # Errors
     /// The socket has failed, or the flight was cut. The connection must be dropped.
-    pub async fn send_whole(&mut self, flight: &mut Flight<'_>, outbox: &mut ByteBuf) -> io::Result<()> {
+    pub(crate) async fn send_whole(
+        &mut self,
+        flight: &mut Flight<'_>,
+        outbox: &mut ByteBuf,
+    ) -> io::Result<()> {
         loop {
             match self.send(flight, outbox, true, false) {
                 SendOutcome::All => return Ok(()),
@@ -258,7 +264,7 @@ impl UpstreamConn {
     ///
     /// # Errors
     /// The socket's errors, and `UnexpectedEof` if the backend has closed its side.
-    pub async fn read_more(&mut self) -> io::Result<()> {
+    pub(crate) async fn read_more(&mut self) -> io::Result<()> {
         match self.stream.read(&mut self.inbox).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
@@ -277,20 +283,20 @@ impl UpstreamConn {
     ///
     /// # Errors
     /// The socket's errors, including `WouldBlock`.
-    pub fn read_into(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
+    pub(crate) fn read_into(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
         debug_assert!(self.inbox.is_empty());
         self.stream.try_read(buf, max)
     }
 
     /// How many bytes of the present request the socket took.
     #[must_use]
-    pub fn sent(&self) -> u64 {
+    pub(crate) fn sent(&self) -> u64 {
         self.sent
     }
 
     /// Whether the connection has carried an earlier request. If so, the backend may have closed it meanwhile.
     #[must_use]
-    pub fn is_reused(&self) -> bool {
+    pub(crate) fn is_reused(&self) -> bool {
         self.reused
     }
 
@@ -301,25 +307,25 @@ impl UpstreamConn {
     }
 
     /// Prepares a bound connection for its client's next request. Returns false if it can't be used any more.
-    pub fn again(&mut self) -> bool {
+    pub(crate) fn again(&mut self) -> bool {
         self.sent = 0;
         self.is_reusable(Duration::MAX)
     }
 
     /// Binds the connection to one client. This is needed if the backend has authenticated the connection, and not the
     /// single request.
-    pub fn bind(&mut self) {
+    pub(crate) fn bind(&mut self) {
         self.is_bound = true;
     }
 
     /// Whether the connection is bound to one client.
     #[must_use]
-    pub fn is_own(&self) -> bool {
+    pub(crate) fn is_own(&self) -> bool {
         self.is_bound
     }
 
     /// Marks the connection as idle, after its last response has arrived completely.
-    pub fn rest(&mut self, now: Instant) {
+    pub(crate) fn rest(&mut self, now: Instant) {
         self.reused = true;
         self.idle_since = now;
     }
@@ -340,7 +346,7 @@ impl UpstreamConn {
     ///
     /// # Errors
     /// The handshake failed, or unencrypted bytes came before it. Anybody on the network path could have sent those.
-    pub async fn start_tls(mut self, tls: &ClientTls) -> io::Result<UpstreamConn> {
+    pub(crate) async fn start_tls(mut self, tls: &ClientTls) -> io::Result<UpstreamConn> {
         if !self.inbox.is_empty() {
             return Err(io::Error::other("unencrypted data came before the TLS handshake"));
         }
@@ -366,7 +372,7 @@ impl UpstreamConn {
 
     /// Whether this is one of the connections that are reserved for fenced writes.
     #[must_use]
-    pub fn is_reserved(&self) -> bool {
+    pub(crate) fn is_reserved(&self) -> bool {
         self.slot.is_reserved
     }
 
@@ -374,7 +380,7 @@ impl UpstreamConn {
     ///
     /// # Errors
     /// The socket's errors.
-    pub fn end_writes(&mut self) -> io::Result<()> {
+    pub(crate) fn end_writes(&mut self) -> io::Result<()> {
         self.stream.end_writes().inspect(|()| self.record_write())
     }
 
@@ -405,7 +411,7 @@ impl UpstreamConn {
     }
 
     /// Closes the connection gracefully, instead of resetting it. Nothing may be under way on it.
-    pub fn close(mut self) {
+    pub(crate) fn close(mut self) {
         self.silence = None;
         self.registration = None;
         self.stream.set_user_timeout(self.ack_timeout);

@@ -27,7 +27,7 @@ use crate::marks::ledger::{MetadataError, MetadataStore};
 use crate::observe::{Metrics, UpstreamChange, UpstreamState};
 
 /// A task that polls the servers of a listener forever, to find the primary.
-pub type PrimarySearch = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type PrimarySearch = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The status of a listener's servers.
 #[derive(Clone, PartialEq, Eq, Debug)]

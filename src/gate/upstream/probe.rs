@@ -20,9 +20,9 @@ use crate::net::dial_with;
 #[error("{problem}{advice}")]
 pub struct UpstreamProbeError {
     /// The problem that was found.
-    pub problem: Box<dyn Error + Send + Sync>,
+    pub(crate) problem: Box<dyn Error + Send + Sync>,
     /// The hint, which is appended to the problem's text. Empty if that text has a hint already.
-    pub advice: &'static str,
+    pub(crate) advice: &'static str,
 }
 
 /// Tests that something listens at the backend's address. If the gate speaks TLS to the backend, its certificate
@@ -30,7 +30,7 @@ pub struct UpstreamProbeError {
 ///
 /// # Errors
 /// [`UpstreamProbeError`].
-pub async fn probe(upstream: &UpstreamConfig) -> Result<(), UpstreamProbeError> {
+pub(crate) async fn probe(upstream: &UpstreamConfig) -> Result<(), UpstreamProbeError> {
     let found = match (&upstream.url.target, &upstream.tls) {
         (UpstreamTarget::Unix { path }, _) => is_socket(path),
         (UpstreamTarget::Tcp { host, port }, None) => {
@@ -49,7 +49,7 @@ pub async fn probe(upstream: &UpstreamConfig) -> Result<(), UpstreamProbeError> 
 impl UpstreamProbeError {
     /// The error for a backend that can't be connected. `uses_tls` says that the gate speaks TLS to it.
     #[must_use]
-    pub fn unreachable(error: io::Error, uses_tls: bool) -> UpstreamProbeError {
+    pub(crate) fn unreachable(error: io::Error, uses_tls: bool) -> UpstreamProbeError {
         let advice = match error.kind() {
             io::ErrorKind::ConnectionRefused => {
                 "; nothing listens there: start the store, or correct upstream.url"

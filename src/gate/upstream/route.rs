@@ -20,7 +20,7 @@ use crate::net::NetStream;
 
 /// The current server of a listener. A route outlasts a reload that keeps `upstream.url`.
 #[derive(Debug)]
-pub struct UpstreamRoute {
+pub(crate) struct UpstreamRoute {
     follows_primary: bool,
     /// Whether a switch also resets the connections of the listener's earlier routes. False if a reload goes from one
     /// fixed server to another: a session then stays with its own server.

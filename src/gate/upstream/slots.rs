@@ -128,13 +128,13 @@ static ALL_IDLE: Mutex<Vec<Weak<SharedIdleConns>>> = Mutex::new(Vec::new());
 static FREED: Notify = Notify::const_new();
 
 /// Limits the connections to all backends together.
-pub fn limit_connections(open_max: usize) {
+pub(crate) fn limit_connections(open_max: usize) {
     ALL_BACKENDS.open_max.store(open_max, Ordering::Relaxed);
 }
 
 /// The permit for one open connection. Dropping it frees the slot.
 #[derive(Debug)]
-pub struct ConnSlot {
+pub(crate) struct ConnSlot {
     pub(super) slots: Arc<ConnSlots>,
     pub(super) is_reserved: bool,
 }
@@ -143,7 +143,7 @@ impl ConnSlots {
     /// The slots for this backend. `before` are the backend and the slots of the listener's previous gate. If the
     /// backend is the same, the connections of both gates count together.
     #[must_use]
-    pub fn of(
+    pub(crate) fn of(
         upstream: &UpstreamConfig,
         before: Option<(&UpstreamConfig, &Arc<ConnSlots>)>,
     ) -> Arc<ConnSlots> {
@@ -163,7 +163,7 @@ impl ConnSlots {
 
     /// Creates the slots for at most `open_max` connections.
     #[must_use]
-    pub fn new(open_max: usize) -> Arc<ConnSlots> {
+    pub(crate) fn new(open_max: usize) -> Arc<ConnSlots> {
         let reserved = reserve_size(open_max);
         Arc::new(ConnSlots {
             common: SlotCounter::new(open_max - reserved),

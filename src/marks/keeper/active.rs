@@ -18,27 +18,27 @@ use crate::marks::ledger::ResetAudit;
 
 /// The active state of one fence, under its entry's mutex.
 #[derive(Debug)]
-pub struct ActiveFence {
+pub(crate) struct ActiveFence {
     pub(super) machine: ResourceMachine<TokenOrigin>,
     /// The resource's name, once a request has supplied it. Every raise supplies it.
-    pub name: Option<Arc<str>>,
+    pub(crate) name: Option<Arc<str>>,
     /// The number of requests that were refused here since the start.
-    pub refused: u64,
+    pub(crate) refused: u64,
     /// Whether the last attempt to store this fence's new token durably has failed.
-    pub unstored: bool,
-    pub reset: Option<PendingReset>,
+    pub(crate) unstored: bool,
+    pub(crate) reset: Option<PendingReset>,
     waiters: Vec<FenceWaiter>,
 }
 
 /// An operator's request to set the highest token, also to a lower value. The new value is not durable yet.
 #[derive(Debug)]
-pub struct PendingReset {
-    pub audit: ResetAudit,
-    pub done: oneshot::Sender<ResetCompletion>,
+pub(crate) struct PendingReset {
+    pub(crate) audit: ResetAudit,
+    pub(crate) done: oneshot::Sender<ResetCompletion>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ResetCompletion {
+pub(crate) enum ResetCompletion {
     Done,
     /// The reset was dropped, because another gate has changed the resource's highest token.
     Dropped,
@@ -54,7 +54,7 @@ struct FenceWaiter {
 
 /// The state of a request that is to be woken. A *flight* is a request that was admitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WaiterKind {
+pub(crate) enum WaiterKind {
     /// A request that waits to be admitted.
     Waiting,
     /// An admitted request before its commit point, the moment just before its last byte goes to the store.
@@ -70,7 +70,7 @@ pub enum WaiterKind {
 /// Identifies a waiter in a fence's list. The id is unique in the process, because a fence's active state can be
 /// dropped and created again. An old id must not match a waiter in the new list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct WaiterId(u64);
+pub(crate) struct WaiterId(u64);
 
 impl WaiterId {
     fn new() -> WaiterId {
@@ -101,12 +101,12 @@ impl ActiveFence {
     }
 
     /// Records the resource's name, if it is not known yet.
-    pub fn set_name(&mut self, name: &str) {
+    pub(crate) fn set_name(&mut self, name: &str) {
         self.name.get_or_insert_with(|| name.into());
     }
 
     /// Registers a waker. If the waiter `id` is still in the list, its waker is replaced. Otherwise `id` gets a new value.
-    pub fn register(&mut self, id: &mut Option<WaiterId>, kind: WaiterKind, waker: &Waker) {
+    pub(crate) fn register(&mut self, id: &mut Option<WaiterId>, kind: WaiterKind, waker: &Waker) {
         if let Some(old) = self.waiters.iter_mut().find(|s| Some(s.id) == *id) {
             old.waker.clone_from(waker);
             return;
@@ -121,23 +121,23 @@ impl ActiveFence {
     }
 
     /// Takes all wakers. A request that still waits registers again.
-    pub fn take_wakers(&mut self) -> impl Iterator<Item = Waker> {
+    pub(crate) fn take_wakers(&mut self) -> impl Iterator<Item = Waker> {
         self.waiters.drain(..).map(|s| s.waker)
     }
 
     /// The wakers of the requests of this kind. They stay registered.
-    pub fn wakers(&self, kind: WaiterKind) -> impl Iterator<Item = Waker> {
+    pub(crate) fn wakers(&self, kind: WaiterKind) -> impl Iterator<Item = Waker> {
         let of_kind = self.waiters.iter().filter(move |s| s.kind == kind);
         of_kind.map(|s| s.waker.clone())
     }
 
     /// How many requests of this kind are registered here.
-    pub fn count(&self, kind: WaiterKind) -> usize {
+    pub(crate) fn count(&self, kind: WaiterKind) -> usize {
         self.waiters.iter().filter(|s| s.kind == kind).count()
     }
 
     /// Tells the operator how the reset has ended, and returns its entry in the audit trail.
-    pub fn finish_reset(&mut self, end: ResetCompletion) -> Option<ResetAudit> {
+    pub(crate) fn finish_reset(&mut self, end: ResetCompletion) -> Option<ResetAudit> {
         let reset = self.reset.take()?;
         // Sending fails if the operator has disconnected, and then no response is needed.
         let _gone = reset.done.send(end);
@@ -146,12 +146,15 @@ impl ActiveFence {
 }
 
 /// The active state of `fence`. If there is none, it is created from the fence's lock-free part, `fence.door`.
-pub fn get_or_create<'g>(slot: &'g mut Option<Box<ActiveFence>>, fence: &Fence<'_>) -> &'g mut ActiveFence {
+pub(crate) fn get_or_create<'g>(
+    slot: &'g mut Option<Box<ActiveFence>>,
+    fence: &Fence<'_>,
+) -> &'g mut ActiveFence {
     slot.get_or_insert_with(|| Box::new(ActiveFence::new(ResourceMachine::new(&fence.door))))
 }
 
 /// Takes a waiter off the fence's list.
-pub fn remove_waiter(fence: &Fence<'_>, id: WaiterId) {
+pub(crate) fn remove_waiter(fence: &Fence<'_>, id: WaiterId) {
     let mut slot = fence.active();
     if let Some(active) = slot.as_deref_mut() {
         active.waiters.retain(|s| s.id != id);
@@ -160,7 +163,7 @@ pub fn remove_waiter(fence: &Fence<'_>, id: WaiterId) {
 }
 
 /// Drops the active state if no information is lost with it.
-pub fn drop_if_idle(slot: &mut Option<Box<ActiveFence>>) {
+pub(crate) fn drop_if_idle(slot: &mut Option<Box<ActiveFence>>) {
     if slot
         .as_ref()
         .is_some_and(|s| s.machine.can_be_dropped() && s.waiters.is_empty() && s.refused == 0)

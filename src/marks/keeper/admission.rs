@@ -340,13 +340,13 @@ impl<'k> PendingAdmission<'k, '_> {
 
     /// The position of the claim whose token a lock service has yet to confirm, if the request waits for that.
     #[must_use]
-    pub fn waits_for_confirmation(&self) -> Option<usize> {
+    pub(crate) fn waits_for_confirmation(&self) -> Option<usize> {
         self.confirmation.waits_for()
     }
 
     /// Whether the request waits for the ledger, and not for older flights.
     #[must_use]
-    pub fn waits_for_ledger(&self) -> bool {
+    pub(crate) fn waits_for_ledger(&self) -> bool {
         self.waits.iter().any(|wait| {
             let step = wait.fence.active().as_ref().map(|active| active.core().step());
             let name = self.claims[wait.index].name;

@@ -66,7 +66,7 @@ impl<'a> FenceClaim<'a> {
 
     /// Updates the metrics for a request that passes because its rule only observes. `seen` comes from
     /// [`Keeper::observe`](super::Keeper::observe).
-    pub fn count_observed(
+    pub(crate) fn count_observed(
         claims: &[FenceClaim<'_>],
         seen: Result<RequestDecision, AdmissionError>,
         decisions: &DecisionCounters,

@@ -26,7 +26,10 @@ pub(super) struct TokenConfirmation {
 }
 
 impl TokenConfirmation {
-    pub fn new(issuers: Option<Arc<dyn TokenIssuers>>, claims: &[FenceClaim<'_>]) -> TokenConfirmation {
+    pub(crate) fn new(
+        issuers: Option<Arc<dyn TokenIssuers>>,
+        claims: &[FenceClaim<'_>],
+    ) -> TokenConfirmation {
         let needs_query = issuers.iter().flat_map(|issuers| {
             claims
                 .iter()
@@ -40,11 +43,11 @@ impl TokenConfirmation {
     }
 
     /// Whether a lock service would have to confirm the token of this claim before a raise.
-    pub fn needs_query(&self, index: usize) -> bool {
+    pub(crate) fn needs_query(&self, index: usize) -> bool {
         self.needs_query.get(index) == Some(&true)
     }
 
-    pub fn query(&mut self, claims: &[FenceClaim<'_>], needed: impl Iterator<Item = usize>) {
+    pub(crate) fn query(&mut self, claims: &[FenceClaim<'_>], needed: impl Iterator<Item = usize>) {
         for index in needed {
             if let (Some(issuers), Claim::Token(token)) = (&self.issuers, claims[index].claim) {
                 self.needs_query[index] = false;
@@ -55,7 +58,7 @@ impl TokenConfirmation {
     }
 
     /// Ready when all queries are confirmed, or when one is denied or has failed.
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), AdmissionError>> {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), AdmissionError>> {
         while let Some(&mut (index, ref mut response)) = self.open.last_mut() {
             match ready!(Pin::new(response).poll(cx)) {
                 Ok(true) => self.open.pop(),
@@ -67,7 +70,7 @@ impl TokenConfirmation {
     }
 
     /// The position of the claim whose query is being awaited.
-    pub fn waits_for(&self) -> Option<usize> {
+    pub(crate) fn waits_for(&self) -> Option<usize> {
         self.open.last().map(|(index, _)| *index)
     }
 }

@@ -26,12 +26,12 @@ pub struct CurrentKeeper {
 }
 
 /// A reference to a keeper with a reference count for one thread, so that two cores don't contend for the count.
-pub type LocalKeeper = Arc<CachePadded<Arc<Keeper>>>;
+pub(crate) type LocalKeeper = Arc<CachePadded<Arc<Keeper>>>;
 
 impl CurrentKeeper {
     /// Starts with this keeper.
     /// The other arguments are the parts of the ledger that outlast a keeper.
-    pub(crate) fn new(
+    pub fn new(
         keeper: Arc<Keeper>,
         metadata_lists: Arc<MetadataStore>,
         etcd: EtcdHealth,
@@ -68,7 +68,7 @@ impl CurrentKeeper {
 
     /// Sets the lock services for this keeper and all later ones. It must run on the same thread as
     /// [`CurrentKeeper::replace`].
-    pub fn set_issuers(&self, issuers: Option<Arc<dyn TokenIssuers>>) {
+    pub(crate) fn set_issuers(&self, issuers: Option<Arc<dyn TokenIssuers>>) {
         self.get().issuers.set(issuers);
     }
 

@@ -16,9 +16,9 @@ use crate::decide::fence::{Claim, FenceTable, Generation, ResourceKey};
 /// One fence that a request is bound to.
 #[derive(Clone, Debug)]
 pub(super) struct FenceRef<'k> {
-    pub fence: Fence<'k>,
+    pub(crate) fence: Fence<'k>,
     /// What the request has presented for the fence.
-    pub claim: Claim,
+    pub(crate) claim: Claim,
     /// The fence's generation at the admission. Any later raise changes it and so aborts the request, even a request
     /// without a token. The removal of an unpinned fence has the same effect.
     generation: Generation,
@@ -29,7 +29,7 @@ pub(super) struct FenceRef<'k> {
 impl<'k> FenceRef<'k> {
     /// A reference for a request that is admitted now, and has pinned its fence.
     #[inline]
-    pub fn new(fence: Fence<'k>, claim: Claim) -> FenceRef<'k> {
+    pub(crate) fn new(fence: Fence<'k>, claim: Claim) -> FenceRef<'k> {
         FenceRef {
             generation: fence.door.generation(),
             tag: fence.key().tag(),
@@ -40,7 +40,7 @@ impl<'k> FenceRef<'k> {
 
     /// Looks up a fence that has a stored token, without a lock or a pin. `None` doesn't prove that there is none.
     #[inline(always)]
-    pub fn get_unpinned(
+    pub(crate) fn get_unpinned(
         table: &'k FenceTable<ActiveFence>,
         key: ResourceKey,
         claim: Claim,
@@ -56,7 +56,7 @@ impl<'k> FenceRef<'k> {
 
     /// A reference for another request with the same claim.
     #[inline]
-    pub fn clone_unpinned(&self) -> FenceRef<'k> {
+    pub(crate) fn clone_unpinned(&self) -> FenceRef<'k> {
         FenceRef {
             fence: self.fence.clone_unpinned(),
             ..*self
@@ -64,25 +64,25 @@ impl<'k> FenceRef<'k> {
     }
 
     /// Whether the fence has been removed from the table. The result is exact only under the fence's lock.
-    pub fn has_left(&self) -> bool {
+    pub(crate) fn has_left(&self) -> bool {
         self.fence.is_removed_from_table(self.tag)
     }
 
     /// The commit point at this fence. If this returns false, the request must not go on.
     #[inline]
-    pub fn commit(&self) -> bool {
+    pub(crate) fn commit(&self) -> bool {
         self.fence.door.commit(self.claim, Some(self.generation))
     }
 
     /// Whether the request could commit at this moment.
     #[inline(always)]
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.fence.door.admits(self.claim, Some(self.generation))
     }
 
     /// Whether the request may take the fast path: it could commit, and the highest token has a known holder.
     #[inline(always)] // a call would need the reference in memory
-    pub fn allows_fast_path(&self) -> bool {
+    pub(crate) fn allows_fast_path(&self) -> bool {
         self.is_open() && !self.fence.door.is_vacant()
     }
 }

@@ -12,7 +12,7 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use self::watch::FlightWatch;
+pub(crate) use self::watch::FlightWatch;
 use super::Keeper;
 use super::active::{self, WaiterKind};
 use super::claim::FenceClaim;
@@ -77,13 +77,13 @@ pub enum FlightCut {
 #[derive(Clone, Copy)]
 pub struct LostResponse<'a> {
     /// Why the response is lost.
-    pub reason: &'static str,
+    pub(crate) reason: &'static str,
     /// The listener's name.
-    pub listener: &'a str,
+    pub(crate) listener: &'a str,
     /// The rule's name.
-    pub rule: Option<&'a str>,
+    pub(crate) rule: Option<&'a str>,
     /// Maps the position of a claim to the name of its resource and the format of its tokens.
-    pub resource: &'a dyn Fn(usize) -> Option<(&'a str, TokenFormat)>,
+    pub(crate) resource: &'a dyn Fn(usize) -> Option<(&'a str, TokenFormat)>,
 }
 
 impl<'k> Flight<'k> {

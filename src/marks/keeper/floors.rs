@@ -157,11 +157,7 @@ fn raise_floors_in_memory(fences: &FenceSet, change: &FloorChange) {
     let is_new = |floor: &&Floor| before.with_same_key(floor).is_none();
     for floor in change.floors.all().iter().filter(is_new) {
         let (pattern, format) = floor.sort_key();
-        tracing::info!(
-            pattern,
-            format,
-            "marks are forgotten below a new floor"
-        );
+        tracing::info!(pattern, format, "marks are forgotten below a new floor");
     }
     fences.floors.store(Arc::new(before.with_change(change)));
 }

@@ -22,7 +22,7 @@ use crate::observe::events::RaiseSource;
 use crate::observe::statement::RaiserInfo;
 
 /// The lock services of the configuration. No method blocks.
-pub trait TokenIssuers: Any + Debug + Send + Sync {
+pub(crate) trait TokenIssuers: Any + Debug + Send + Sync {
     /// Whether only the present holder's token may raise this resource.
     fn must_confirm(&self, resource: &str) -> bool;
 
@@ -48,13 +48,13 @@ pub trait TokenIssuers: Any + Debug + Send + Sync {
 
 /// What a lock service has said about the lock of a resource.
 #[derive(Clone, Copy, Debug)]
-pub struct LockUpdate {
+pub(crate) struct LockUpdate {
     /// The present holder's token.
-    pub holder: Option<Token>,
+    pub(crate) holder: Option<Token>,
     /// The holder of this token is certainly gone. Every successor has a higher one.
-    pub gone: Option<Token>,
+    pub(crate) gone: Option<Token>,
     /// This is the first update about the lock. The mark may then be one that an earlier run set to shut a holder out.
-    pub is_first: bool,
+    pub(crate) is_first: bool,
 }
 
 impl LockUpdate {
@@ -97,7 +97,7 @@ impl Keeper {
 
     /// Names the lock of a resource, for a refusal.
     #[must_use]
-    pub fn describe_lock(&self, resource: &str) -> String {
+    pub(crate) fn describe_lock(&self, resource: &str) -> String {
         self.issuers
             .get()
             .and_then(|issuers| issuers.describe_lock(resource))
@@ -132,7 +132,7 @@ impl Keeper {
     }
 
     /// Raises a resource above the holders that are gone, if it has a mark. The call doesn't wait.
-    pub fn shut_out(self: &Arc<Self>, resource: &str, format: TokenFormat, update: LockUpdate) {
+    pub(crate) fn shut_out(self: &Arc<Self>, resource: &str, format: TokenFormat, update: LockUpdate) {
         let key = self.fences.key(resource);
         let Some(fence) = self.fences.at(key) else { return };
         let mut slot = fence.active();

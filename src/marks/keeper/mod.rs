@@ -17,8 +17,8 @@
 
 mod abandoned;
 mod active;
-mod admission;
-mod claim;
+pub(crate) mod admission;
+pub(crate) mod claim;
 mod confirmation;
 mod current;
 mod doubts;
@@ -32,7 +32,7 @@ mod in_use;
 mod issuers;
 mod joining;
 mod observed;
-mod operator;
+pub(crate) mod operator;
 mod ownership;
 mod persisting;
 mod quick;
@@ -40,7 +40,7 @@ mod raises;
 mod recent;
 mod renames;
 mod retirement;
-mod session_watch;
+pub(crate) mod session_watch;
 mod sessions;
 mod sweeper;
 #[cfg(test)]
@@ -59,22 +59,22 @@ use smallvec::SmallVec;
 pub(crate) use self::abandoned::AbandonedWriteGuard;
 use self::abandoned::AbandonedWrites;
 use self::active::{ActiveFence, WaiterKind};
-pub(crate) use self::admission::StartedRaise;
-pub use self::admission::{AdmittedFlight, PendingAdmission, WaitLimit};
-pub use self::claim::{AdmissionError, FenceClaim};
+pub(crate) use self::admission::{AdmittedFlight, PendingAdmission, StartedRaise, WaitLimit};
+pub(crate) use self::claim::AdmissionError;
+pub use self::claim::FenceClaim;
 pub use self::current::CurrentKeeper;
 use self::doubts::DoubtTracker;
 pub(crate) use self::doubts::{ClosedSession, RaiseBlocker};
 use self::fences::FenceSet;
-pub use self::flight::{Flight, FlightCut, FlightWatch, LostResponse};
+pub use self::flight::{Flight, FlightCut};
+pub(crate) use self::flight::{FlightWatch, LostResponse};
 use self::floors::FloorWriter;
 use self::in_use::JoinedResources;
 use self::issuers::CurrentIssuers;
-pub use self::issuers::{LockUpdate, TokenIssuers};
-pub use self::observed::OBSERVED_MAX;
-pub(crate) use self::operator::ResetOutcome;
-pub use self::operator::{FencePage, FenceView, OperatorError, ResetRequest};
-pub use self::ownership::ExpiryWaiter;
+pub(crate) use self::issuers::{LockUpdate, TokenIssuers};
+pub(crate) use self::observed::OBSERVED_MAX;
+pub(crate) use self::operator::{FencePage, FenceView, OperatorError, ResetOutcome, ResetRequest};
+pub(crate) use self::ownership::ExpiryWaiter;
 use self::ownership::Ownership;
 use self::persisting::UnstoredRaises;
 use self::raises::RaiseLog;
@@ -82,7 +82,7 @@ pub(crate) use self::raises::ResourceAccess;
 use self::recent::RecentMap;
 use self::renames::RenameBarriers;
 pub(crate) use self::renames::RenameTracker;
-pub use self::session_watch::SessionWatch;
+pub(crate) use self::session_watch::SessionWatch;
 pub(crate) use self::sessions::{PendingSessionRecord, RecordedSession};
 use self::sweeper::IdleMarkSweeper;
 use self::timer::FenceTimer;
@@ -138,7 +138,7 @@ impl Keeper {
 
     /// Like [`Keeper::new`], but the wait counts from `begun`, which is in the past.
     #[must_use]
-    pub fn since(
+    pub(crate) fn since(
         begun: Instant,
         marks: LoadedMarks,
         ledger: Arc<dyn Ledger>,
@@ -205,7 +205,7 @@ impl Keeper {
 
     /// The reason and the text for a refusal while [`Keeper::is_owner`] is false.
     #[must_use]
-    pub fn why_no_owner(&self) -> (Reason, &'static str) {
+    pub(crate) fn why_no_owner(&self) -> (Reason, &'static str) {
         match self.ledger.is_shared() {
             true => (
                 Reason::NotOwner,
@@ -251,7 +251,7 @@ impl Keeper {
     ///
     /// # Errors
     /// The rule would refuse the request if it enforced.
-    pub fn observe(&self, claims: &[FenceClaim<'_>]) -> Result<RequestDecision, AdmissionError> {
+    pub(crate) fn observe(&self, claims: &[FenceClaim<'_>]) -> Result<RequestDecision, AdmissionError> {
         let keys: SmallVec<ResourceKey, 2> = claims
             .iter()
             .map(|fence_claim| self.fences.key(fence_claim.name))
@@ -267,7 +267,7 @@ impl Keeper {
 
     /// How many resources have marks of rules in observe mode.
     #[must_use]
-    pub fn observed(&self) -> usize {
+    pub(crate) fn observed(&self) -> usize {
         self.observed.lock().len()
     }
 
@@ -308,7 +308,7 @@ impl Keeper {
     /// How much of the wait after a crash is left at most. While the keeper waits for the store to confirm that old
     /// sessions are gone, this is at least a second.
     #[must_use]
-    pub fn recovery_wait_left(&self) -> Duration {
+    pub(crate) fn recovery_wait_left(&self) -> Duration {
         self.doubts.recovery_wait_left()
     }
 
@@ -347,7 +347,7 @@ impl Keeper {
     /// Whether no write may still take effect. If this is true when all listeners are closed, the stop is
     /// clean.
     #[must_use]
-    pub fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.in_flight() == 0 && self.in_doubt() == 0 && self.recovery_wait_left().is_zero()
     }
 
@@ -355,7 +355,7 @@ impl Keeper {
     ///
     /// # Errors
     /// The ledger failed. The next start then treats this stop as unclean.
-    pub fn close(&self, clean: bool) -> Result<(), LedgerError> {
+    pub(crate) fn close(&self, clean: bool) -> Result<(), LedgerError> {
         self.timer.stop();
         self.sweeper.stop();
         let sessions = self.ledger.footprint().sessions;
@@ -369,7 +369,7 @@ impl Keeper {
     ///
     /// # Errors
     /// The ledger failed. A later start then waits longer than necessary.
-    pub fn record_settle_after(&self, settle_after: Duration) -> Result<(), LedgerError> {
+    pub(crate) fn record_settle_after(&self, settle_after: Duration) -> Result<(), LedgerError> {
         self.ledger.note_settle_after(settle_after)
     }
 }

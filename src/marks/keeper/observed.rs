@@ -12,7 +12,7 @@ use crate::decide::fence::{Claim, ResourceKey};
 use crate::observe::RequestDecision;
 
 /// How many observed resources are kept at most.
-pub const OBSERVED_MAX: usize = 500_000;
+pub(crate) const OBSERVED_MAX: usize = 500_000;
 
 /// Compares a request with all its resources at once and, unless it would be refused, records its tokens.
 /// `keys` are the keys of the claims' resources.

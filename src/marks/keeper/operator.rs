@@ -30,23 +30,23 @@ const SEARCH_BATCHES_MAX: usize = 200;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceView {
     /// The resource's name.
-    pub resource: String,
+    pub(crate) resource: String,
     /// The highest token seen; `None` if all writes came without a token.
     pub highest: Option<Token>,
     /// The durable mark. It is lower than `highest` while a raise is under way.
     pub mark: Option<Token>,
     /// How the tokens are written.
-    pub format: TokenFormat,
+    pub(crate) format: TokenFormat,
     /// Writes whose last byte may have gone to the store, and uploads that wait for more of their body.
-    pub in_flight: u64,
+    pub(crate) in_flight: u64,
     /// Writes whose response is lost.
-    pub in_doubt: u64,
+    pub(crate) in_doubt: u64,
     /// Requests that wait for a raise.
-    pub waiting: u64,
+    pub(crate) waiting: u64,
     /// When the durable mark was raised, in milliseconds since 1970; `None` before that.
-    pub raised_at_ms: Option<u64>,
+    pub(crate) raised_at_ms: Option<u64>,
     /// The number of requests that were refused here since the start.
-    pub refused: u64,
+    pub(crate) refused: u64,
 }
 
 /// One page of a list of fences, sorted by the bytes of their names.
@@ -55,24 +55,24 @@ pub struct FencePage {
     /// The fences.
     pub fences: Vec<FenceView>,
     /// The argument `after` for the next page; `None` if this is the last page.
-    pub next: Option<String>,
+    pub(crate) next: Option<String>,
 }
 
 /// An operator's request to set a mark, also to a lower token.
 #[derive(Clone, Debug)]
-pub struct ResetRequest {
+pub(crate) struct ResetRequest {
     /// The resource's name.
-    pub resource: String,
+    pub(crate) resource: String,
     /// The new mark.
-    pub token: Token,
+    pub(crate) token: Token,
     /// How the resource's tokens are written from now on.
-    pub format: TokenFormat,
+    pub(crate) format: TokenFormat,
     /// How the resource's tokens were written so far, for the audit trail.
-    pub was: TokenFormat,
+    pub(crate) was: TokenFormat,
     /// The reason that the operator has given.
-    pub reason: String,
+    pub(crate) reason: String,
     /// The operator's address.
-    pub by: String,
+    pub(crate) by: String,
 }
 
 /// How a [`ResetRequest`] has ended.
@@ -170,7 +170,7 @@ impl Keeper {
     /// Up to `limit` fences at which a raise or a reset is under way. It doesn't read the ledger, so it also
     /// answers while the ledger is unreachable.
     #[must_use]
-    pub fn waiting(&self, limit: usize) -> Vec<FenceView> {
+    pub(crate) fn waiting(&self, limit: usize) -> Vec<FenceView> {
         let mut names = BTreeSet::new();
         self.fences.table.each_active(|_, active| {
             if active.core().step() != FenceStep::Open && names.len() < limit {
@@ -188,7 +188,7 @@ impl Keeper {
     ///
     /// # Errors
     /// The ledger can't be read.
-    pub fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, LedgerError> {
+    pub(crate) fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, LedgerError> {
         self.ledger.audit_trail(limit)
     }
 

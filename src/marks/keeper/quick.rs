@@ -73,7 +73,7 @@ impl Keeper {
     /// Why a request would be refused at this moment. Nothing is raised, and the call doesn't wait. A stale token counts
     /// as a refusal at its fence. If several gates are active, each only knows the marks of the resources that it uses.
     #[must_use]
-    pub fn check_claims(&self, claims: &[FenceClaim<'_>]) -> Option<AdmissionError> {
+    pub(crate) fn check_claims(&self, claims: &[FenceClaim<'_>]) -> Option<AdmissionError> {
         if !self.is_owner() {
             return Some(AdmissionError::NotOwner);
         }

@@ -55,7 +55,7 @@ pub(super) struct TokenOrigin {
     raise: LastRaise,
     /// See [`RaiseRecord::gate`].
     gate: Option<Arc<str>>,
-    pub raiser: RaiserInfo,
+    pub(crate) raiser: RaiserInfo,
 }
 
 impl TokenOrigin {

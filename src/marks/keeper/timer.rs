@@ -17,7 +17,7 @@ use crate::decide::fence::ResourceKey;
 
 /// The resources that have to be advanced later, each with its moment.
 #[derive(Debug)]
-pub struct FenceTimer {
+pub(crate) struct FenceTimer {
     clock: Clock,
     schedule: Mutex<TimerSchedule>,
     changed: Condvar,
@@ -33,7 +33,7 @@ struct TimerSchedule {
 
 impl FenceTimer {
     /// A timer whose thread is not running yet; see [`FenceTimer::start`].
-    pub fn new(clock: Clock) -> FenceTimer {
+    pub(crate) fn new(clock: Clock) -> FenceTimer {
         FenceTimer {
             clock,
             schedule: Mutex::default(),
@@ -42,7 +42,7 @@ impl FenceTimer {
     }
 
     /// Starts the thread of the timer of `keeper`. It ends with [`FenceTimer::stop`] or with the keeper.
-    pub fn start(keeper: &Arc<Keeper>) {
+    pub(crate) fn start(keeper: &Arc<Keeper>) {
         let weak = Arc::downgrade(keeper);
         std::thread::Builder::new()
             .name("fencegate-timer".into())
@@ -51,7 +51,7 @@ impl FenceTimer {
     }
 
     /// Schedules the resource `key` to be advanced at the moment `at`.
-    pub fn at(&self, at: Moment, key: ResourceKey) {
+    pub(crate) fn at(&self, at: Moment, key: ResourceKey) {
         let mut schedule = self.schedule.lock();
         let number = schedule.next_number;
         schedule.next_number += 1;
@@ -61,7 +61,7 @@ impl FenceTimer {
     }
 
     /// Ends the thread.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.schedule.lock().stopped = true;
         self.changed.notify_one();
     }

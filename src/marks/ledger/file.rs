@@ -38,7 +38,6 @@ use parking_lot::{Mutex, RwLock};
 
 use self::compaction::CompactionPolicy;
 use self::database::{FailedCommit, MarksDatabase};
-pub use self::disk::VERSION as FORMAT;
 use self::disk::{MarksFile, PageMarker};
 pub use self::error::FileOpenError;
 use self::error::MarksFileError;
@@ -86,7 +85,7 @@ impl FileLedger {
     ///
     /// # Errors
     /// [`FileOpenError`]: another gate uses the folder, or the marks can't be trusted.
-    pub(crate) fn open(
+    pub fn open(
         path: &Path,
         settle_after: Duration,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,

@@ -14,7 +14,7 @@ use super::{MetadataEntries, MetadataError, MetadataList, MetadataStore};
 
 /// The id of the marks. It is the only entry of [`MetadataList::Id`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct MarksId {
+pub struct MarksId {
     id: String,
 }
 

@@ -35,7 +35,7 @@ pub(crate) enum MetadataList {
 pub(crate) type MetadataEntries = BTreeMap<MetadataList, Vec<Value>>;
 
 /// Reads and changes the metadata lists of one ledger.
-pub(crate) struct MetadataStore {
+pub struct MetadataStore {
     backend: Box<dyn MetadataBackend>,
     /// What this process has read or written last.
     latest: Mutex<MetadataEntries>,
@@ -99,7 +99,7 @@ impl MetadataStore {
         MetadataStore::with_backend(FolderMetadata(path.to_owned()))
     }
 
-    pub(crate) fn in_memory() -> MetadataStore {
+    pub fn in_memory() -> MetadataStore {
         MetadataStore::with_backend(MemoryMetadata::default())
     }
 

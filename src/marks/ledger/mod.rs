@@ -12,17 +12,17 @@
 //! - A raise never lowers a mark; only a reset does.
 //! - A change of floors takes effect after all changes that were submitted before it, and before all later ones.
 
-pub mod etcd;
-pub mod file;
+pub(crate) mod etcd;
+pub(crate) mod file;
 mod floor;
 mod floor_limit;
 mod id;
-pub mod memory;
+pub(crate) mod memory;
 mod metadata;
 mod raisers;
 mod recovery_record;
 mod submit_barrier;
-pub mod vacant;
+pub(crate) mod vacant;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -31,16 +31,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-pub(crate) use self::floor::Floor;
-pub use self::floor::{FloorChange, Floors};
+pub(crate) use self::floor::{Floor, FloorChange, Floors};
 pub(crate) use self::floor_limit::FloorLimit;
 pub(crate) use self::id::{FoundId, MarksId, MarksIdError};
-pub(crate) use self::metadata::{MetadataEntries, MetadataError, MetadataList, MetadataStore};
+pub use self::metadata::MetadataStore;
+pub(crate) use self::metadata::{MetadataEntries, MetadataError, MetadataList};
 pub(crate) use self::raisers::{LATEST_RAISES, RaiseRecord, RaiseRecorder, RaisedBy};
-pub use self::recovery_record::RecoveryRecord;
 pub(crate) use self::recovery_record::{
-    GroupLedger, JoinCallback, JoinResponse, KeeperHandle, RaiseTarget, SessionRecorder, UsageRecorder,
-    UsageTracking,
+    GroupLedger, JoinCallback, JoinResponse, KeeperHandle, RaiseTarget, RecoveryRecord, SessionRecorder,
+    UsageRecorder, UsageTracking,
 };
 use crate::base::{Token, TokenFormat};
 pub use crate::decide::owner::RunMarker;
@@ -57,7 +56,7 @@ pub struct Mark {
 }
 
 /// Some marks, each with the name of its resource.
-pub type NamedMarks = Vec<(String, Mark)>;
+pub(crate) type NamedMarks = Vec<(String, Mark)>;
 
 /// One change of one mark.
 #[derive(Clone, Debug)]
@@ -191,7 +190,7 @@ pub struct LedgerContents {
     /// How the latest run has ended.
     pub found: RunMarker,
     /// The floors of the forgotten marks.
-    pub floors: Floors,
+    pub(crate) floors: Floors,
 }
 
 /// The largest `settle_after` of all configurations that this process has had. It never shrinks, because a
@@ -208,12 +207,12 @@ impl SettleAfter {
 
     /// How long the next run has to wait after a crash of this one.
     #[must_use]
-    pub fn get(&self) -> Duration {
+    pub(crate) fn get(&self) -> Duration {
         Duration::from_millis(self.0.load(Ordering::Acquire))
     }
 
     /// Takes the value of a new configuration into account. True if it is larger than all before.
-    pub fn grow(&self, settle_after: Duration) -> bool {
+    pub(crate) fn grow(&self, settle_after: Duration) -> bool {
         let ms = ceil_millis(settle_after);
         self.0.fetch_max(ms, Ordering::AcqRel) < ms
     }

@@ -8,7 +8,7 @@ use super::{AuditEntry, CommitCallback, Ledger, LedgerError, MarkChange, NamedMa
 
 /// The ledger of a gate that doesn't own the marks.
 #[derive(Clone, Copy, Debug)]
-pub struct StandbyLedger;
+pub(crate) struct StandbyLedger;
 
 impl Ledger for StandbyLedger {
     fn submit(&self, _change: MarkChange, done: CommitCallback) {

@@ -16,14 +16,14 @@ use crate::locks::{LockError, LockObserver, LockState};
 
 /// A query whether the holder of this lock has this token. If it is dropped, the token stays unconfirmed.
 #[derive(Debug)]
-pub struct ConfirmQuery {
-    pub lock: String,
-    pub token: Token,
-    pub response: oneshot::Sender<bool>,
+pub(crate) struct ConfirmQuery {
+    pub(crate) lock: String,
+    pub(crate) token: Token,
+    pub(crate) response: oneshot::Sender<bool>,
 }
 
 /// Answers queries until the task is dropped.
-pub async fn run(service: Arc<WatchedService>, mut queries: mpsc::Receiver<ConfirmQuery>) {
+pub(crate) async fn run(service: Arc<WatchedService>, mut queries: mpsc::Receiver<ConfirmQuery>) {
     let mut observer = None;
     let mut open = Vec::new();
     let mut retry = Backoff::new(RETRY_FIRST, RETRY_MAX);

@@ -36,7 +36,7 @@ use crate::observe::Metrics;
 
 /// The thread for the lock services of one configuration. It ends when this is dropped.
 #[derive(Debug)]
-pub struct LockWatcher {
+pub(crate) struct LockWatcher {
     services: Arc<WatchedServices>,
     current_keeper: Arc<CurrentKeeper>,
     /// The first message on the channel starts the tasks, and closing the channel stops them.
@@ -84,7 +84,7 @@ impl LockWatcher {
     ///
     /// # Errors
     /// If the thread or its runtime can't be created.
-    pub fn new(
+    pub(crate) fn new(
         configs: &[LockServiceConfig],
         current_keeper: &Arc<CurrentKeeper>,
         metrics: &Arc<Metrics>,
@@ -115,7 +115,7 @@ impl LockWatcher {
     }
 
     /// Starts the tasks. From now on the gate uses these services, in place of those of the previous configuration.
-    pub fn start(&self) {
+    pub(crate) fn start(&self) {
         let issuers = self
             .thread
             .is_some()

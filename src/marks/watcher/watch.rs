@@ -18,7 +18,7 @@ use crate::marks::keeper::{CurrentKeeper, Keeper, LockUpdate};
 use crate::observe::paced;
 
 /// Watches the locks whenever this gate may admit writes, until the task is dropped.
-pub async fn run(service: Arc<WatchedService>, current_keeper: Arc<CurrentKeeper>) {
+pub(crate) async fn run(service: Arc<WatchedService>, current_keeper: Arc<CurrentKeeper>) {
     loop {
         let keeper = current_keeper.get();
         if keeper.is_owner() && read_marks(&service, &keeper).await {

@@ -19,26 +19,26 @@ use super::{CertRules, PROVIDER, TlsFileError};
 use crate::net::tls_failure::USABLE_KEYS;
 
 /// The contents of some files at one moment. Each file has the configuration key that names it.
-pub struct FileContents(pub(crate) Vec<(&'static str, PathBuf, io::Result<Vec<u8>>)>);
+pub(crate) struct FileContents(pub(crate) Vec<(&'static str, PathBuf, io::Result<Vec<u8>>)>);
 
 /// Larger than any bundle of authorities.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 impl FileContents {
-    pub fn read(files: &[(&'static str, PathBuf)]) -> FileContents {
+    pub(crate) fn read(files: &[(&'static str, PathBuf)]) -> FileContents {
         let read = files.iter().map(|(key, path)| (*key, path.clone(), read(path)));
         FileContents(read.collect())
     }
 
     /// The file of this key: its path, and its bytes or why it can't be read. `None` where the key is not
     /// set.
-    pub fn get(&self, key: &str) -> Option<(&Path, Result<&[u8], &io::Error>)> {
+    pub(crate) fn get(&self, key: &str) -> Option<(&Path, Result<&[u8], &io::Error>)> {
         let found = self.0.iter().find(|(of, ..)| *of == key)?;
         Some((&found.1, found.2.as_deref()))
     }
 
     /// A hash of the contents.
-    pub fn fingerprint(&self) -> u64 {
+    pub(crate) fn fingerprint(&self) -> u64 {
         let mut hasher = SipHasher13::new();
         for (_, _, bytes) in &self.0 {
             match bytes {
@@ -53,7 +53,7 @@ impl FileContents {
     }
 
     /// An error about the file of `key`.
-    pub fn error(&self, key: &'static str, what: impl Display) -> TlsFileError {
+    pub(crate) fn error(&self, key: &'static str, what: impl Display) -> TlsFileError {
         let path = self.get(key).map(|(path, _)| path.display().to_string());
         TlsFileError {
             key,
@@ -62,7 +62,7 @@ impl FileContents {
     }
 
     /// The bytes in the file of `key`.
-    pub fn bytes(&self, key: &'static str) -> Result<&[u8], TlsFileError> {
+    pub(crate) fn bytes(&self, key: &'static str) -> Result<&[u8], TlsFileError> {
         match self.get(key) {
             Some((_, Ok(bytes))) => Ok(bytes),
             Some((_, Err(error))) => Err(self.error(key, format!("the file can't be read: {error}"))),
@@ -152,7 +152,7 @@ impl FileContents {
     }
 
     /// A certificate with its chain, its key, and when it expires.
-    pub fn pair(
+    pub(crate) fn pair(
         &self,
         provider: &Arc<CryptoProvider>,
     ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, i64), TlsFileError> {
@@ -222,7 +222,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// The authorities in a file.
-pub fn authorities(contents: &FileContents, key: &'static str) -> Result<RootCertStore, TlsFileError> {
+pub(crate) fn authorities(contents: &FileContents, key: &'static str) -> Result<RootCertStore, TlsFileError> {
     let mut roots = RootCertStore::empty();
     for certificate in contents.certificates(key, false)? {
         roots
@@ -233,7 +233,7 @@ pub fn authorities(contents: &FileContents, key: &'static str) -> Result<RootCer
 }
 
 /// The authorities that this machine trusts.
-pub fn system_authorities() -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
+pub(crate) fn system_authorities() -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     let found = rustls_native_certs::load_native_certs();
     if !found.certs.is_empty() {
         return Ok(found.certs);

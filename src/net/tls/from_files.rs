@@ -12,7 +12,7 @@ use super::files::FileContents;
 use super::{RefreshOutcome, TlsFileError, WatchedFiles};
 
 /// The value in use, and all that is needed to build it again.
-pub struct FromFiles<C> {
+pub(crate) struct FromFiles<C> {
     /// The files, each with its key in the configuration of fencegate.
     files: Vec<(&'static str, PathBuf)>,
     make: Box<BuildFn<C>>,
@@ -23,7 +23,7 @@ pub struct FromFiles<C> {
 }
 
 /// A built value, and when its certificate expires.
-pub type BuildResult<C> = Result<(C, Option<i64>), TlsFileError>;
+pub(crate) type BuildResult<C> = Result<(C, Option<i64>), TlsFileError>;
 
 type BuildFn<C> = dyn Fn(&FileContents) -> BuildResult<C> + Send + Sync;
 
@@ -37,7 +37,7 @@ struct SeenFingerprints {
 }
 
 impl<C> FromFiles<C> {
-    pub fn new(
+    pub(crate) fn new(
         files: impl IntoIterator<Item = (&'static str, Option<PathBuf>)>,
         make: impl Fn(&FileContents) -> BuildResult<C> + Send + Sync + 'static,
     ) -> Result<FromFiles<C>, TlsFileError> {
@@ -60,7 +60,7 @@ impl<C> FromFiles<C> {
     /// Accepts new contents only if they are the same at two polls in a row. This is for files such as passwords, whose
     /// content doesn't show whether they are complete and belong together.
     #[must_use]
-    pub fn only_when_steady(self) -> Self {
+    pub(crate) fn only_when_steady(self) -> Self {
         FromFiles {
             only_when_steady: true,
             ..self
@@ -71,7 +71,7 @@ impl<C> FromFiles<C> {
         self.files == other.files
     }
 
-    pub fn get(&self) -> Arc<C> {
+    pub(crate) fn get(&self) -> Arc<C> {
         Arc::clone(&self.current.read().0)
     }
 }

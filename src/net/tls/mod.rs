@@ -23,12 +23,11 @@ use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 use tokio::net::TcpStream;
 
 pub(crate) use self::check::{CertVerifier, VerifyLevel};
-pub use self::files::FileContents;
 use self::files::authorities;
-pub(crate) use self::files::system_authorities;
+pub(crate) use self::files::{FileContents, system_authorities};
 use self::from_files::BuildResult;
-pub use self::from_files::FromFiles;
-pub use self::names::names;
+pub(crate) use self::from_files::FromFiles;
+pub(crate) use self::names::names;
 use super::{NetStream, TlsSession};
 
 /// The cryptography of all TLS connections.
@@ -40,9 +39,9 @@ pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
 #[error("{what}")]
 pub struct TlsFileError {
     /// The key of the configuration that names the file.
-    pub key: &'static str,
+    pub(crate) key: &'static str,
     /// What is wrong with the file, and how to fix it.
-    pub what: String,
+    pub(crate) what: String,
 }
 
 impl TlsFileError {
@@ -86,13 +85,13 @@ pub trait WatchedFiles: Send + Sync + fmt::Debug {
 
 /// A listener's files.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ServerTlsFiles {
+pub(crate) struct ServerTlsFiles {
     /// The certificate, followed by its intermediate certificates.
-    pub cert: PathBuf,
+    pub(crate) cert: PathBuf,
     /// Its key.
-    pub key: PathBuf,
+    pub(crate) key: PathBuf,
     /// If set, clients must show a certificate of these authorities.
-    pub client_ca: Option<PathBuf>,
+    pub(crate) client_ca: Option<PathBuf>,
 }
 
 /// TLS towards clients.
@@ -111,7 +110,10 @@ impl ServerTls {
     ///
     /// # Errors
     /// [`TlsFileError`].
-    pub fn load(files: ServerTlsFiles, alpn: &'static [&'static [u8]]) -> Result<ServerTls, TlsFileError> {
+    pub(crate) fn load(
+        files: ServerTlsFiles,
+        alpn: &'static [&'static [u8]],
+    ) -> Result<ServerTls, TlsFileError> {
         let files = [
             ("cert_file", Some(files.cert)),
             ("key_file", Some(files.key)),
@@ -123,7 +125,7 @@ impl ServerTls {
 
     /// Whether clients are shown this certificate.
     #[must_use]
-    pub fn shows(&self, certificate: &[u8]) -> bool {
+    pub(crate) fn shows(&self, certificate: &[u8]) -> bool {
         self.watched_config.get().certificate == certificate
     }
 
@@ -131,7 +133,7 @@ impl ServerTls {
     ///
     /// # Errors
     /// Those of the socket, and `InvalidData` where the client's TLS or certificate is not accepted.
-    pub async fn accept(&self, socket: TcpStream) -> io::Result<NetStream> {
+    pub(crate) async fn accept(&self, socket: TcpStream) -> io::Result<NetStream> {
         let tls =
             ServerConnection::new(Arc::clone(&self.watched_config.get().config)).map_err(io::Error::other)?;
         Ok(NetStream::tls(TlsSession::open(socket, tls.into()).await?))
@@ -177,13 +179,13 @@ fn server_config(contents: &FileContents, alpn: &[&[u8]]) -> BuildResult<ServerS
 
 /// A backend's files.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ClientTlsFiles {
+pub(crate) struct ClientTlsFiles {
     /// The authorities that the backend's certificate must come from; the system's if left out.
-    pub ca: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
     /// The certificate that the backend is shown, and its key.
-    pub pair: Option<(PathBuf, PathBuf)>,
+    pub(crate) pair: Option<(PathBuf, PathBuf)>,
     /// The name of the protocol inside TLS (ALPN); HTTP/1.1 if left out.
-    pub alpn: Option<&'static str>,
+    pub(crate) alpn: Option<&'static str>,
 }
 
 impl ClientTlsFiles {
@@ -217,7 +219,7 @@ impl ClientTls {
     ///
     /// # Errors
     /// [`TlsFileError`].
-    pub fn load(files: ClientTlsFiles, name: &str) -> Result<ClientTls, TlsFileError> {
+    pub(crate) fn load(files: ClientTlsFiles, name: &str) -> Result<ClientTls, TlsFileError> {
         ClientTls::load_checking(CertRules::Curl, VerifyLevel::OriginAndName, files, name)
     }
 
@@ -309,7 +311,7 @@ impl ClientTls {
     ///
     /// # Errors
     /// Those of [`ClientTls::connect`].
-    pub async fn upgrade(&self, stream: NetStream) -> io::Result<NetStream> {
+    pub(crate) async fn upgrade(&self, stream: NetStream) -> io::Result<NetStream> {
         self.connect(stream.into_tcp().ok_or(io::ErrorKind::Unsupported)?)
             .await
     }
@@ -318,7 +320,7 @@ impl ClientTls {
     ///
     /// # Errors
     /// Those of the socket, and `InvalidData` where the backend's TLS or certificate is not accepted.
-    pub async fn connect(&self, socket: TcpStream) -> io::Result<NetStream> {
+    pub(crate) async fn connect(&self, socket: TcpStream) -> io::Result<NetStream> {
         let nameless = || {
             io::Error::new(
                 io::ErrorKind::InvalidData,

@@ -6,7 +6,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use crate::base::ClientCert;
 
 /// The names in a certificate, which this function doesn't verify. There are none if it can't be parsed.
-pub fn names(certificate: &CertificateDer<'_>) -> ClientCert {
+pub(crate) fn names(certificate: &CertificateDer<'_>) -> ClientCert {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
         return ClientCert::default();
     };

@@ -10,7 +10,7 @@ use super::{EventBus, EventPosition, EventRing, FOLLOWERS_MAX, GateEvent, GateEv
 
 /// A subscription to the events. Dropping it unsubscribes.
 #[derive(Debug)]
-pub struct EventSubscriber {
+pub(crate) struct EventSubscriber {
     events: EventBus,
     id: u64,
     /// The last event that was seen, or missed.
@@ -24,7 +24,7 @@ pub struct EventSubscriber {
 
 /// One item that a subscriber receives.
 #[derive(Clone, Debug)]
-pub enum SubscriberMessage {
+pub(crate) enum SubscriberMessage {
     /// An event.
     Event(Arc<GateEvent>),
     /// The present role of this instance, for a new subscriber. `at_ms` is when the instance got that role.
@@ -40,7 +40,7 @@ pub enum SubscriberMessage {
 
 /// A gap in the events that a subscriber receives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum EventGap {
+pub(crate) enum EventGap {
     /// The subscriber reconnected too late for this number of events.
     NotKept(u64),
     /// The subscriber reconnected after a time in which no events were kept, or its position is from another run. The
@@ -54,7 +54,7 @@ impl EventBus {
     /// Subscribes to new events, or to those after `since` as far as they are kept. `since` is `Some(None)` for a position
     /// that can't be parsed. Returns `None` if there are [`FOLLOWERS_MAX`] subscribers already.
     #[must_use]
-    pub fn follow(&self, since: Option<Option<EventPosition>>) -> Option<EventSubscriber> {
+    pub(crate) fn follow(&self, since: Option<Option<EventPosition>>) -> Option<EventSubscriber> {
         let mut state = self.0.state.lock();
         if state.subscriber_count >= FOLLOWERS_MAX {
             return None;
@@ -108,7 +108,7 @@ impl EventRing {
 impl EventSubscriber {
     /// The position up to which the subscriber has got every event, or a [`SubscriberMessage::Missed`] for it.
     #[must_use]
-    pub fn position(&self) -> EventPosition {
+    pub(crate) fn position(&self) -> EventPosition {
         EventPosition {
             run: self.events.0.run,
             sequence: self.seen,

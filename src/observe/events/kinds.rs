@@ -15,16 +15,16 @@ use crate::base::{Reason, Token, TokenFormat};
 use crate::observe::statement::EventRemarks;
 
 /// The longest text in an event. Longer texts are cut, and end with `…`.
-pub const TEXT_BYTES_MAX: usize = 512;
+pub(crate) const TEXT_BYTES_MAX: usize = 512;
 
 /// A text in an event, of bounded length, since clients can send long ones.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct BoundedText(Box<str>);
+pub(crate) struct BoundedText(Box<str>);
 
 impl BoundedText {
     /// The text, cut at [`TEXT_BYTES_MAX`].
     #[must_use]
-    pub fn of(shown: impl fmt::Display) -> BoundedText {
+    pub(crate) fn of(shown: impl fmt::Display) -> BoundedText {
         let mut text = shown.to_string();
         if text.len() > TEXT_BYTES_MAX {
             text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
@@ -44,20 +44,20 @@ impl Deref for BoundedText {
 
 /// An event.
 #[derive(Clone, Debug)]
-pub struct GateEvent {
+pub(crate) struct GateEvent {
     /// The event's number: one more than that of the event before.
-    pub sequence: u64,
+    pub(crate) sequence: u64,
     /// When it happened, in milliseconds since 1970. Only shown, never compared.
-    pub at_ms: u64,
+    pub(crate) at_ms: u64,
     /// What has happened.
-    pub what: GateEventKind,
+    pub(crate) what: GateEventKind,
     /// Empty unless it is a raise or a refusal.
-    pub remarks: EventRemarks,
+    pub(crate) remarks: EventRemarks,
 }
 
 /// The kinds of events, with their details.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum GateEventKind {
+pub(crate) enum GateEventKind {
     /// A higher mark has become durable. No write with an older token can take effect any more.
     Raised {
         /// The resource.
@@ -106,7 +106,7 @@ pub enum GateEventKind {
 
 /// A change in the status of a listener's servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct UpstreamChange {
+pub(crate) struct UpstreamChange {
     pub(crate) listener: String,
     pub(crate) state: UpstreamState,
     /// The server that gets the connections.
@@ -160,53 +160,53 @@ impl UpstreamState {
 
 /// A refusal, as subscribers get it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RefusedEvent {
+pub(crate) struct RefusedEvent {
     /// The listener's name.
-    pub listener: BoundedText,
+    pub(crate) listener: BoundedText,
     /// The rule's name, if one is known.
-    pub rule: Option<BoundedText>,
+    pub(crate) rule: Option<BoundedText>,
     /// The reason for the refusal.
-    pub reason: Reason,
+    pub(crate) reason: Reason,
     /// Whether the request went through all the same, because its rule only observes.
-    pub observed: bool,
+    pub(crate) observed: bool,
     /// The status of the response, if the protocol has one.
-    pub status: Option<u16>,
+    pub(crate) status: Option<u16>,
     /// The resource, as far as it is known.
-    pub resource: Option<BoundedText>,
+    pub(crate) resource: Option<BoundedText>,
     /// The token that came.
-    pub token: Option<BoundedText>,
+    pub(crate) token: Option<BoundedText>,
     /// The highest token seen.
-    pub highest: Option<BoundedText>,
+    pub(crate) highest: Option<BoundedText>,
     /// The latest raise of the resource.
-    pub last_raise: Option<LastRaise>,
+    pub(crate) last_raise: Option<LastRaise>,
     /// The client's address.
-    pub client: IpAddr,
+    pub(crate) client: IpAddr,
     /// The request's method or command, if it could be read.
-    pub method: Option<BoundedText>,
+    pub(crate) method: Option<BoundedText>,
     /// The request's path without the query, if it could be read.
-    pub path: Option<BoundedText>,
+    pub(crate) path: Option<BoundedText>,
 }
 
 /// A write whose response is lost, as subscribers get it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct InDoubtEvent {
+pub(crate) struct InDoubtEvent {
     /// The listener's name, if it is known.
-    pub listener: Option<BoundedText>,
+    pub(crate) listener: Option<BoundedText>,
     /// The rule's name, if it is known.
-    pub rule: Option<BoundedText>,
+    pub(crate) rule: Option<BoundedText>,
     /// The resource, if it is known.
-    pub resource: Option<BoundedText>,
+    pub(crate) resource: Option<BoundedText>,
     /// The write's token, if it had one.
-    pub token: Option<BoundedText>,
+    pub(crate) token: Option<BoundedText>,
     /// Why its response is lost.
-    pub reason: &'static str,
+    pub(crate) reason: &'static str,
     /// Until when the write may still take effect, in milliseconds since 1970. Only shown, never compared.
-    pub until_ms: u64,
+    pub(crate) until_ms: u64,
 }
 
 /// Whether an instance is the *owner* of the marks, and so may admit writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum InstanceRole {
+pub(crate) enum InstanceRole {
     /// This instance is the owner.
     Active,
     /// Another instance may be the owner.
@@ -216,7 +216,7 @@ pub enum InstanceRole {
 impl InstanceRole {
     /// The name, as in `/readyz`.
     #[must_use]
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             InstanceRole::Active => "active",
             InstanceRole::Standby => "standby",
@@ -247,64 +247,64 @@ impl fmt::Display for RaiseSource {
 
 /// The latest raise of a resource.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LastRaise {
+pub(crate) struct LastRaise {
     /// Where the token came from.
-    pub by: RaiseSource,
+    pub(crate) by: RaiseSource,
     /// When the token came, in milliseconds since 1970. Only shown, never compared.
-    pub at_ms: u64,
+    pub(crate) at_ms: u64,
 }
 
 /// A mark that has become durable.
 #[derive(Clone, Copy, Debug)]
-pub struct RaiseDetails<'a> {
+pub(crate) struct RaiseDetails<'a> {
     /// The resource.
-    pub resource: &'a str,
+    pub(crate) resource: &'a str,
     /// The mark.
-    pub token: Token,
+    pub(crate) token: Token,
     /// The mark before; `None` where this is the first.
-    pub before: Option<Token>,
+    pub(crate) before: Option<Token>,
     /// The highest token seen.
-    pub highest: Option<Token>,
+    pub(crate) highest: Option<Token>,
     /// How the resource's tokens are written.
-    pub format: TokenFormat,
+    pub(crate) format: TokenFormat,
     /// The time since a higher token was first seen.
-    pub drained: Duration,
+    pub(crate) drained: Duration,
     /// Where the token came from.
-    pub by: RaiseSource,
+    pub(crate) by: RaiseSource,
 }
 
 /// A request that was refused, or would have been; see [`RefusedEvent`] for what the fields mean.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "those of `Refused`, before they are cut")]
 pub struct RefusalDetails<'a> {
-    pub listener: &'a str,
-    pub rule: Option<&'a str>,
-    pub reason: Reason,
-    pub observed: bool,
-    pub status: Option<u16>,
-    pub resource: Option<&'a str>,
-    pub token: Option<&'a str>,
-    pub highest: Option<&'a str>,
-    pub last_raise: Option<LastRaise>,
-    pub client: IpAddr,
+    pub(crate) listener: &'a str,
+    pub(crate) rule: Option<&'a str>,
+    pub(crate) reason: Reason,
+    pub(crate) observed: bool,
+    pub(crate) status: Option<u16>,
+    pub(crate) resource: Option<&'a str>,
+    pub(crate) token: Option<&'a str>,
+    pub(crate) highest: Option<&'a str>,
+    pub(crate) last_raise: Option<LastRaise>,
+    pub(crate) client: IpAddr,
     /// The proxy that connects for the client, if there is one.
-    pub peer: Option<IpAddr>,
-    pub method: Option<&'a str>,
-    pub path: Option<&'a str>,
+    pub(crate) peer: Option<IpAddr>,
+    pub(crate) method: Option<&'a str>,
+    pub(crate) path: Option<&'a str>,
     /// The command's name, if the protocol has commands.
-    pub command: Option<&'a str>,
+    pub(crate) command: Option<&'a str>,
     /// For protocols without paths: a command's first key, or a login's database and user.
-    pub subject: Option<&'a str>,
+    pub(crate) subject: Option<&'a str>,
     /// The id of the response, if it has one.
-    pub request_id: Option<&'a str>,
+    pub(crate) request_id: Option<&'a str>,
     /// The reason in words.
-    pub detail: &'a str,
+    pub(crate) detail: &'a str,
 }
 
 impl<'a> RefusalDetails<'a> {
     /// A refusal with only its reason and its client.
     #[must_use]
-    pub fn new(reason: Reason, client: IpAddr) -> RefusalDetails<'a> {
+    pub(crate) fn new(reason: Reason, client: IpAddr) -> RefusalDetails<'a> {
         RefusalDetails {
             listener: "",
             rule: None,

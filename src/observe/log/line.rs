@@ -16,9 +16,9 @@ use crate::base::json::escape;
 use crate::observe::record;
 
 /// The longest line, its end included.
-pub const LINE_BYTES_MAX: usize = 8 * 1024;
+pub(crate) const LINE_BYTES_MAX: usize = 8 * 1024;
 /// The longest value before it is escaped.
-pub const VALUE_BYTES_MAX: usize = 1024;
+pub(crate) const VALUE_BYTES_MAX: usize = 1024;
 /// The bytes kept free for the end of a line, including the flag that fields are left out.
 const END_BYTES: usize = 32;
 
@@ -33,12 +33,12 @@ pub enum LogStyle {
 
 impl LogStyle {
     /// The line that reports how many others are missing.
-    pub fn dropped_lines(self, lines: u64) -> String {
+    pub(crate) fn dropped_lines(self, lines: u64) -> String {
         self.warning(record::DROPPED, "lines", LogValue::Plain(&lines))
     }
 
     /// The line that reports why the log file can't be reopened after a rotation.
-    pub fn not_opened(self, error: &str) -> String {
+    pub(crate) fn not_opened(self, error: &str) -> String {
         let what = "log.file can't be opened again; fencegate keeps writing to the old file";
         self.warning(what, "error", LogValue::Text(error))
     }

@@ -14,7 +14,7 @@ use super::line::LogStyle;
 
 /// The state that the writing thread shares with the rest of the process.
 #[derive(Debug, Default)]
-pub struct LogWriterState {
+pub(crate) struct LogWriterState {
     /// Lines that reached the thread and could not be written.
     unwritten: AtomicU64,
     /// Lines that found the queue full.
@@ -24,23 +24,23 @@ pub struct LogWriterState {
 
 impl LogWriterState {
     /// Makes [`LogWriterState::dropped`] include the lines that the queue drops.
-    pub fn watch_queue(&self, counter: ErrorCounter) {
+    pub(crate) fn watch_queue(&self, counter: ErrorCounter) {
         let _only_once = self.queue.set(counter);
     }
 
-    pub fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         let queue = self.queue.get().map_or(0, ErrorCounter::dropped_lines);
         self.unwritten.load(Ordering::Relaxed) + queue as u64
     }
 
-    pub fn request_reopen(&self) {
+    pub(crate) fn request_reopen(&self) {
         self.reopen.store(true, Ordering::Relaxed);
     }
 }
 
 /// Where lines go.
 #[derive(Debug)]
-pub enum LogTarget {
+pub(crate) enum LogTarget {
     Stderr,
     File {
         path: PathBuf,
@@ -51,7 +51,7 @@ pub enum LogTarget {
 
 impl LogTarget {
     /// Opens the file, or creates it. A full disk is no error: each later line tries again to open the file.
-    pub fn file(path: PathBuf) -> io::Result<LogTarget> {
+    pub(crate) fn file(path: PathBuf) -> io::Result<LogTarget> {
         let file = match open(&path) {
             Ok(file) => Some(file),
             Err(error) if is_temporary(&error) => None,
@@ -115,7 +115,7 @@ fn is_at_path(file: &File, path: &Path) -> bool {
 
 /// Writes the lines of the queue. It reports no errors to the queue, since the queue can't handle them.
 #[derive(Debug)]
-pub struct LogWriter {
+pub(crate) struct LogWriter {
     target: LogTarget,
     style: LogStyle,
     state: Arc<LogWriterState>,
@@ -133,7 +133,7 @@ pub struct LogWriter {
 const BATCH_BYTES: usize = 32 * 1024;
 
 impl LogWriter {
-    pub fn new(target: LogTarget, style: LogStyle, state: Arc<LogWriterState>) -> LogWriter {
+    pub(crate) fn new(target: LogTarget, style: LogStyle, state: Arc<LogWriterState>) -> LogWriter {
         LogWriter {
             target,
             style,

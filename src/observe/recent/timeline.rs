@@ -14,29 +14,29 @@ const TURNS_WINDOW_MS: u64 = 10 * 60 * 1000;
 
 /// The latest hand-overs of a resource.
 #[derive(Clone, Debug)]
-pub struct MarkTimeline {
+pub(crate) struct MarkTimeline {
     /// The resource.
-    pub resource: BoundedText,
+    pub(crate) resource: BoundedText,
     /// The hand-overs, oldest first.
-    pub hand_overs: Vec<HandOver>,
+    pub(crate) hand_overs: Vec<HandOver>,
 }
 
 /// A change of a mark that has become durable.
 #[derive(Clone, Debug)]
-pub struct HandOver {
+pub(crate) struct HandOver {
     /// When, in milliseconds since 1970.
-    pub at_ms: u64,
+    pub(crate) at_ms: u64,
     /// The new mark.
-    pub token: BoundedText,
+    pub(crate) token: BoundedText,
     /// The mark before, if there was one.
-    pub before: Option<BoundedText>,
+    pub(crate) before: Option<BoundedText>,
     /// Why the mark has changed.
-    pub cause: HandOverCause,
+    pub(crate) cause: HandOverCause,
 }
 
 /// Why a mark has changed.
 #[derive(Clone, Debug)]
-pub enum HandOverCause {
+pub(crate) enum HandOverCause {
     /// A higher token came.
     Raise {
         /// Where the token came from.
@@ -85,7 +85,7 @@ impl MarkTimeline {
 
     /// The two clients, if the latest holders were A, B, A, B within a short time.
     #[must_use]
-    pub fn in_turns(&self) -> Option<[IpAddr; 2]> {
+    pub(crate) fn in_turns(&self) -> Option<[IpAddr; 2]> {
         let from_ms = self.hand_overs.last()?.at_ms.saturating_sub(TURNS_WINDOW_MS);
         let lately = self.hand_overs.iter().filter(|one| one.at_ms >= from_ms);
         let mut holders: Vec<IpAddr> = lately.filter_map(|one| one.cause.client()).collect();

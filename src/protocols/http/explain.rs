@@ -30,7 +30,7 @@ struct ExplainedRequest<'q> {
 }
 
 /// Explains what the listener would do with the request in `asked`.
-pub fn explain(
+pub(crate) fn explain(
     listener: &ListenerConfig,
     settings: &HttpSettings,
     asked: &ExplainQuery,

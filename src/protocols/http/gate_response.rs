@@ -8,38 +8,38 @@ mod s3;
 use http::StatusCode;
 use serde::Serialize;
 
-pub use self::s3::request_id;
+pub(crate) use self::s3::request_id;
 use crate::base::Reason;
 use crate::gate::admission::Refusal;
 use crate::wire::http1::HeadError;
 
 /// A response that the gate has built itself, ready to be sent to the client.
 #[derive(Debug)]
-pub struct GateResponse {
+pub(crate) struct GateResponse {
     /// The status.
-    pub status: StatusCode,
+    pub(crate) status: StatusCode,
     /// The fields, with the Content-Length if the response has one.
-    pub fields: Vec<(&'static str, String)>,
+    pub(crate) fields: Vec<(&'static str, String)>,
     /// The body; empty if the response has none.
-    pub body: Vec<u8>,
+    pub(crate) body: Vec<u8>,
 }
 
 /// Why the gate refuses or fails a request, and the facts that shape its error response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HttpRefusal {
     /// The reason, and the resource and the token that it is about.
-    pub refusal: Refusal,
+    pub(crate) refusal: Refusal,
     /// The status, if it isn't the usual one of the reason.
-    pub status: Option<u16>,
+    pub(crate) status: Option<u16>,
     /// The write was sent and its response is lost: it may have taken effect.
-    pub in_doubt: bool,
+    pub(crate) in_doubt: bool,
     /// The request has a condition such as `If-Match`. Its client would read a 412 as a failure of that condition.
-    pub conditional: bool,
+    pub(crate) conditional: bool,
 }
 
 /// The format of an error response's body.
 #[derive(Clone, Copy, Debug)]
-pub enum ErrorBodyFormat<'a> {
+pub(crate) enum ErrorBodyFormat<'a> {
     /// JSON, as RFC 9457 has it.
     Problem,
     /// The XML of S3.
@@ -96,7 +96,7 @@ impl HttpRefusal {
 
     /// The response to a request that is malformed, too large or too slow.
     #[must_use]
-    pub fn bad_request(status: u16, detail: impl Into<String>) -> HttpRefusal {
+    pub(crate) fn bad_request(status: u16, detail: impl Into<String>) -> HttpRefusal {
         HttpRefusal {
             status: Some(status),
             ..HttpRefusal::new(Reason::BadRequest, detail)
@@ -105,7 +105,7 @@ impl HttpRefusal {
 
     /// The response to a head that is larger than allowed.
     #[must_use]
-    pub fn too_large() -> HttpRefusal {
+    pub(crate) fn too_large() -> HttpRefusal {
         HttpRefusal::bad_request(431, "the head is larger than max_header_bytes")
     }
 
@@ -120,7 +120,7 @@ impl HttpRefusal {
     /// The response to a token, or another field that a rule reads, in the trailers. The rules need it before
     /// the body is let through.
     #[must_use]
-    pub fn in_trailers() -> HttpRefusal {
+    pub(crate) fn in_trailers() -> HttpRefusal {
         HttpRefusal::bad_request(
             400,
             "a field that a rule reads was sent as a trailer; send it as a header",
@@ -168,7 +168,12 @@ impl HttpRefusal {
     /// The response as it goes to the client. `rule` is the name of the rule that takes the request. With
     /// `head_only` (the request was a HEAD) the body is left out.
     #[must_use]
-    pub fn reply(&self, form: ErrorBodyFormat<'_>, rule: Option<&str>, head_only: bool) -> GateResponse {
+    pub(crate) fn reply(
+        &self,
+        form: ErrorBodyFormat<'_>,
+        rule: Option<&str>,
+        head_only: bool,
+    ) -> GateResponse {
         let refusal = &self.refusal;
         let status = self.status();
         let (kind, body) = self.body(form, rule);

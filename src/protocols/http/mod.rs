@@ -13,7 +13,7 @@ mod client;
 mod credentials;
 mod exchange;
 mod explain;
-mod gate_response;
+pub(crate) mod gate_response;
 mod h1;
 mod h2;
 mod log_info;
@@ -22,7 +22,7 @@ mod other_host;
 mod redirect;
 mod referer;
 mod request;
-mod settings;
+pub(crate) mod settings;
 mod side;
 mod site;
 mod spliced;
@@ -35,9 +35,8 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use self::client::{HttpPeer, RequestWorkspace};
-pub use self::gate_response::HttpRefusal;
-pub use self::settings::{
-    CommitPointSetting, ErrorFormat, HttpKeys, HttpLimits, HttpSettings, RedirectPolicy, UpgradePolicy,
+pub(crate) use self::settings::{
+    CommitPointSetting, ErrorFormat, HttpKeys, HttpLimits, HttpSettings, UpgradePolicy,
 };
 use crate::base::IdleFlag;
 use crate::config::{CheckedListener, ConfigReader, ListenerConfig, UpstreamCredentials};

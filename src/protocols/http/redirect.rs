@@ -13,7 +13,7 @@ use crate::wire::http1::{RequestHead, ResponseHead};
 
 /// The gate's address, as the client of one request has named it.
 #[derive(Debug, Default)]
-pub struct RequestOrigin {
+pub(crate) struct RequestOrigin {
     host: String,
     /// The request came with TLS.
     is_secure: bool,
@@ -34,7 +34,7 @@ struct UrlOrigin<'a> {
 
 impl RequestOrigin {
     /// Records the origin of a request. A client that lies here only misleads itself.
-    pub fn record(&mut self, head: &RequestHead<'_, '_>, is_secure: bool) {
+    pub(crate) fn record(&mut self, head: &RequestHead<'_, '_>, is_secure: bool) {
         head.host.clone_into(&mut self.host);
         self.forwarded_host.clear();
         self.is_secure = is_secure;
@@ -65,7 +65,7 @@ impl RequestOrigin {
     }
 
     /// Whether this response is a redirect that could make the client repeat its write past the gate.
-    pub fn is_bypassed_by(&self, head: &ResponseHead<'_, '_>, listener: &ListenerConfig) -> bool {
+    pub(crate) fn is_bypassed_by(&self, head: &ResponseHead<'_, '_>, listener: &ListenerConfig) -> bool {
         // After a 303 the client reads the result of its write, and a 304 leads nowhere.
         if !matches!(head.status, 300..=302 | 305..=399) {
             return false;
@@ -120,7 +120,7 @@ impl RequestOrigin {
 
 /// What the client gets instead of a redirect. `is_sent`: the backend has got enough of the write to apply it.
 /// `doubtful`: the status is one of `in_doubt_statuses`.
-pub fn refusal(status: u16, is_sent: bool, doubtful: bool) -> HttpRefusal {
+pub(crate) fn refusal(status: u16, is_sent: bool, doubtful: bool) -> HttpRefusal {
     // Only 307 and 308 ask for the same request again. Other redirects can also follow a write that was applied.
     let in_doubt = is_sent && (doubtful || !matches!(status, 307 | 308));
     let outcome = match in_doubt {

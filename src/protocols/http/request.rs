@@ -15,46 +15,46 @@ use crate::wire::report::{FencingStatus, RequestAccess};
 
 /// What the gate needs to know to relay a request. It is small, because it lives until the end of the response.
 #[derive(Clone, Copy, Debug)]
-pub struct RequestFacts {
+pub(crate) struct RequestFacts {
     /// The length of the head.
-    pub head_len: usize,
+    pub(crate) head_len: usize,
     /// The method is HEAD, so responses have no body.
-    pub head_only: bool,
+    pub(crate) head_only: bool,
     /// The request only presents a token for a later write, and the gate itself answers it: see `client/claim.rs`.
-    pub claims: bool,
+    pub(crate) claims: bool,
     /// The client's version.
-    pub version: HttpVersion,
+    pub(crate) version: HttpVersion,
     /// How the body ends.
-    pub framing: BodyFraming,
+    pub(crate) framing: BodyFraming,
     /// Where the body of a write ends for the backend.
     pub(crate) body_end: BodyEnd,
     pub(crate) payload: PayloadEncoding,
     /// The fencing status that the response reports. It is set only if the client has sent `Fencing-Holder`.
     pub(crate) fencing: Option<FencingStatus>,
     /// The client keeps its connection.
-    pub keep_alive: bool,
+    pub(crate) keep_alive: bool,
     /// The client waits for a 100.
-    pub expect_continue: bool,
+    pub(crate) expect_continue: bool,
     /// The request writes a part of a resource (`Content-Range`). Some backends write it in place as it arrives.
-    pub is_partial: bool,
+    pub(crate) is_partial: bool,
     /// The request is itself conditional.
-    pub conditional: bool,
+    pub(crate) conditional: bool,
     /// It is a write. Until its rule is known, this says whether it could be one.
-    pub write: bool,
+    pub(crate) write: bool,
     /// Whether the request is a read or a write. The response reports this to the command `fencegate hold`. It is set
     /// only if the method suggests the opposite.
     pub(crate) access: Option<RequestAccess>,
     /// The client wants to speak another protocol, and the listener allows it.
-    pub upgrade: bool,
+    pub(crate) upgrade: bool,
     /// The client authenticates the connection as a whole, so no other client may use the backend's
     /// connection.
-    pub connection_auth: bool,
+    pub(crate) connection_auth: bool,
 }
 
 impl RequestFacts {
     /// The facts of a head of `head_len` bytes.
     #[must_use]
-    pub fn of(head: &RequestHead<'_, '_>, head_len: usize, rules: &HttpRules) -> RequestFacts {
+    pub(crate) fn of(head: &RequestHead<'_, '_>, head_len: usize, rules: &HttpRules) -> RequestFacts {
         let mut facts = RequestFacts {
             head_len,
             head_only: head.method == "HEAD",
@@ -122,7 +122,7 @@ impl RequestFacts {
     /// with a small head. The head has to be kept until the response comes, and a large one would take memory that the
     /// response needs.
     #[must_use]
-    pub fn is_repeatable(&self) -> bool {
+    pub(crate) fn is_repeatable(&self) -> bool {
         !self.write && self.framing.is_empty() && !self.upgrade && self.head_len <= REPEATED_HEAD_MAX
     }
 }

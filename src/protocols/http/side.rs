@@ -144,7 +144,7 @@ pub(crate) trait ClientSide: Send {
 
 /// The result of [`ClientSide::pull`].
 #[derive(Debug)]
-pub enum PullOutcome {
+pub(crate) enum PullOutcome {
     /// Something was moved.
     Moved,
     /// There is nothing now.
@@ -155,7 +155,7 @@ pub enum PullOutcome {
 
 /// What the client's connection does after a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AfterRequest {
+pub(crate) enum AfterRequest {
     /// It takes another request.
     Request,
     /// It is closed gracefully.
@@ -168,11 +168,11 @@ pub enum AfterRequest {
 
 /// A connection that changes its protocol.
 #[derive(Debug)]
-pub struct UpgradedConnection<'a> {
+pub(crate) struct UpgradedConnection<'a> {
     /// The connection.
-    pub stream: &'a mut NetStream,
+    pub(crate) stream: &'a mut NetStream,
     /// Bytes from the client.
-    pub inbox: &'a mut ByteBuf,
+    pub(crate) inbox: &'a mut ByteBuf,
     /// Bytes for the client.
-    pub reply: &'a mut ByteBuf,
+    pub(crate) reply: &'a mut ByteBuf,
 }

@@ -10,34 +10,34 @@ use crate::net::{NetStream, SplicePipe};
 use crate::wire::http1::BodyReader;
 
 /// A shorter piece is cheaper to copy.
-pub const SPLICED_MIN: usize = 32 * 1024;
+pub(crate) const SPLICED_MIN: usize = 32 * 1024;
 
 /// A piece of a body that waits in a kernel pipe, if there is one.
 #[derive(Debug, Default)]
-pub struct SplicedPiece {
+pub(crate) struct SplicedPiece {
     /// The pipe with the piece. If there is a pipe, it is not empty.
     pipe: Option<SplicePipe>,
     is_chunk: bool,
 }
 
 /// A body whose next bytes are still in the socket.
-pub struct UnreadBody<'a> {
-    pub stream: &'a NetStream,
-    pub body: &'a mut BodyReader,
+pub(crate) struct UnreadBody<'a> {
+    pub(crate) stream: &'a NetStream,
+    pub(crate) body: &'a mut BodyReader,
 }
 
 impl SplicedPiece {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pipe.is_none()
     }
 
-    pub fn pipe(&mut self) -> Option<&mut SplicePipe> {
+    pub(crate) fn pipe(&mut self) -> Option<&mut SplicePipe> {
         self.pipe.as_mut()
     }
 
     /// Reads at most `max` bytes into a pipe. They will be sent to `to` after the bytes in `buffer`, as a chunk if
     /// `is_chunk`. `None` if the next bytes have to be copied instead.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         from: UnreadBody<'_>,
         to: &NetStream,
@@ -65,7 +65,7 @@ impl SplicedPiece {
     }
 
     /// Ends the piece if all of it has left.
-    pub fn finish(&mut self, buffer: &mut ByteBuf) {
+    pub(crate) fn finish(&mut self, buffer: &mut ByteBuf) {
         if let Some(pipe) = self.pipe.take_if(|pipe| pipe.is_empty()) {
             pipe.give_back();
             if self.is_chunk {

@@ -6,24 +6,24 @@ use crate::decide::rules::redis::{CommandSpec, RedisRules};
 
 /// What a command may write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CommandEffect {
+pub(crate) struct CommandEffect {
     /// It counts as a write.
-    pub write: bool,
+    pub(crate) write: bool,
     /// It may write keys that it doesn't name.
-    pub undeclared: bool,
+    pub(crate) undeclared: bool,
 }
 
 impl CommandEffect {
     /// The effect of a command that names its keys.
     #[inline]
-    pub fn with_keys(write: bool) -> CommandEffect {
+    pub(crate) fn with_keys(write: bool) -> CommandEffect {
         let undeclared = false;
         CommandEffect { write, undeclared }
     }
 
     /// The effect of a command with these keys. `command` is its entry in the table.
     #[must_use]
-    pub fn of(command: Option<&CommandSpec>, keys: &CommandKeys, rules: &RedisRules) -> CommandEffect {
+    pub(crate) fn of(command: Option<&CommandSpec>, keys: &CommandKeys, rules: &RedisRules) -> CommandEffect {
         let keyless = keys.is_empty();
         let write = command.is_none_or(|command| {
             let is_harmless = || {

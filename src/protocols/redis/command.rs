@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 /// A command that the gate itself has to understand. It has the same name on every server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ConnectionCommand<'w> {
+pub(crate) enum ConnectionCommand<'w> {
     /// `FENCE`, a command that the gate answers itself.
     Fence,
     Multi,
@@ -38,7 +38,7 @@ pub enum ConnectionCommand<'w> {
 
 /// A kind of `SUBSCRIBE` or `UNSUBSCRIBE`, and of its confirmations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SubscriptionKind {
+pub(crate) enum SubscriptionKind {
     Subscribe,
     Unsubscribe,
     PatternSubscribe,
@@ -49,7 +49,7 @@ pub enum SubscriptionKind {
 
 impl<'w> ConnectionCommand<'w> {
     /// Recognizes a command by its words. `None` for a command that only the server's command table describes.
-    pub fn read(words: &[&'w [u8]]) -> Option<Self> {
+    pub(crate) fn read(words: &[&'w [u8]]) -> Option<Self> {
         let first = lower(words.first()?);
         let word = |index: usize| words.get(index).copied();
         Some(match &first[..] {
@@ -80,7 +80,7 @@ impl<'w> ConnectionCommand<'w> {
 
     /// Whether the gate accepts the command in a transaction. It refuses names, users and subscriptions
     /// there, because they would take effect only with `EXEC`, or change the reply to it.
-    pub fn is_allowed_in_transaction(self) -> bool {
+    pub(crate) fn is_allowed_in_transaction(self) -> bool {
         matches!(
             self,
             Self::Fence
@@ -125,7 +125,7 @@ impl<'w> ConnectionCommand<'w> {
 
 impl SubscriptionKind {
     /// The kind of a command in lower case, or of the first word of a confirmation.
-    pub fn of(word: &[u8]) -> Option<SubscriptionKind> {
+    pub(crate) fn of(word: &[u8]) -> Option<SubscriptionKind> {
         Some(match word {
             b"subscribe" => Self::Subscribe,
             b"unsubscribe" => Self::Unsubscribe,
@@ -158,7 +158,7 @@ fn hello<'w>(words: &[&'w [u8]]) -> ConnectionCommand<'w> {
 
 /// Whether a command with these words may wait for other clients. `blocking` is its flag in the server's
 /// table.
-pub fn may_block(name: &str, blocking: bool, words: &[&[u8]]) -> bool {
+pub(crate) fn may_block(name: &str, blocking: bool, words: &[&[u8]]) -> bool {
     match name {
         "wait" | "waitaof" => true,
         "xread" | "xreadgroup" => words.iter().any(|word| {
@@ -170,7 +170,7 @@ pub fn may_block(name: &str, blocking: bool, words: &[&[u8]]) -> bool {
 }
 
 /// A word in lower case. It is truncated to 64 bytes, which is more than any command's name has.
-pub fn lower(word: &[u8]) -> SmallVec<u8, 32> {
+pub(crate) fn lower(word: &[u8]) -> SmallVec<u8, 32> {
     let mut lower: SmallVec<u8, 32> = SmallVec::from(&word[..word.len().min(64)]);
     lower.make_ascii_lowercase();
     lower
@@ -178,6 +178,6 @@ pub fn lower(word: &[u8]) -> SmallVec<u8, 32> {
 
 /// Says in words what the gate does with this command. `None` if the rules decide about it.
 #[must_use]
-pub fn explain(words: &[&[u8]]) -> Option<&'static str> {
+pub(crate) fn explain(words: &[&[u8]]) -> Option<&'static str> {
     ConnectionCommand::read(words).map(ConnectionCommand::explain)
 }

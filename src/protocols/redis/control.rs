@@ -34,7 +34,7 @@ use crate::wire::resp::{RespValue, write_command};
 
 /// The control connection of one core to one server.
 #[derive(Clone, Debug)]
-pub struct ControlConnection {
+pub(crate) struct ControlConnection {
     shared: Arc<ControlShared>,
     /// The `run_id` of the server that has to answer.
     run: Option<Arc<str>>,
@@ -72,7 +72,7 @@ enum ServerRunId {
 
 /// Why a query on the control connection has failed.
 #[derive(Debug, thiserror::Error)]
-pub enum ControlError {
+pub(crate) enum ControlError {
     /// The server can't be connected.
     #[error(transparent)]
     NoConn(#[from] PoolError),
@@ -121,7 +121,7 @@ impl ControlError {
     }
 
     /// This error with advice for the person who configures the gate. `secured`: the gate uses TLS to the server.
-    pub fn into_probe_error(self, secured: bool) -> UpstreamProbeError {
+    pub(crate) fn into_probe_error(self, secured: bool) -> UpstreamProbeError {
         let advice = match self {
             ControlError::NoConn(PoolError::Unreachable(error)) => {
                 return UpstreamProbeError::unreachable(error, secured);
@@ -155,7 +155,7 @@ impl ControlConnection {
     /// Makes a control connection to a listener's server. It is opened for the first query. Each query may take as
     /// long as `timeout`, and that includes the wait for earlier queries.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         listener: &ListenerConfig,
         route: Option<&Arc<UpstreamRoute>>,
         settings: &RedisSettings,
@@ -202,7 +202,7 @@ impl ControlConnection {
     ///
     /// # Errors
     /// [`ControlError`].
-    pub async fn table(&self) -> Result<Arc<CommandTable>, ControlError> {
+    pub(crate) async fn table(&self) -> Result<Arc<CommandTable>, ControlError> {
         self.read_table(false).await
     }
 
@@ -210,7 +210,7 @@ impl ControlConnection {
     ///
     /// # Errors
     /// [`ControlError`].
-    pub async fn newer_table(&self) -> Result<Arc<CommandTable>, ControlError> {
+    pub(crate) async fn newer_table(&self) -> Result<Arc<CommandTable>, ControlError> {
         self.read_table(true).await
     }
 
@@ -241,7 +241,7 @@ impl ControlConnection {
     ///
     /// # Errors
     /// [`ControlError`].
-    pub async fn unblock(&self, client: i64) -> Result<(), ControlError> {
+    pub(crate) async fn unblock(&self, client: i64) -> Result<(), ControlError> {
         let id = client.to_string();
         let query: [&[u8]; 4] = [b"CLIENT", b"UNBLOCK", id.as_bytes(), b"ERROR"];
         match self.exchange(&query).await? {
@@ -280,7 +280,7 @@ impl ControlConnection {
     }
 
     /// Closes the connection.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         if let Ok(mut held) = self.shared.connection.try_lock()
             && let Some(connection) = held.take()
         {
@@ -385,7 +385,7 @@ impl ControlConnection {
 ///
 /// # Errors
 /// [`ControlError`].
-pub async fn log_in(conn: &mut UpstreamConn, user: &RedisUser) -> Result<(), ControlError> {
+pub(crate) async fn log_in(conn: &mut UpstreamConn, user: &RedisUser) -> Result<(), ControlError> {
     let RespValue::Error(text) = exchange(conn, &user.auth()).await? else {
         return Ok(());
     };

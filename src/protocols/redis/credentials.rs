@@ -14,17 +14,17 @@ use crate::wire::login::HttpLogin;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RedisUser {
     /// The name; without one it is the default user.
-    pub username: Option<String>,
+    pub(crate) username: Option<String>,
     /// The password.
-    pub password: Secret,
+    pub(crate) password: Secret,
 }
 
 /// A login that the gate has checked.
 #[derive(Clone, Debug)]
-pub struct CheckedRedisLogin {
+pub(crate) struct CheckedRedisLogin {
     pub(crate) client: Arc<AllowedClient>,
     /// The credentials that the client has sent. They are kept so that they can be checked again after a reload.
-    pub user: RedisUser,
+    pub(crate) user: RedisUser,
 }
 
 impl RedisUser {
@@ -37,7 +37,7 @@ impl RedisUser {
 
     /// The words of the `AUTH` command. Servers before version 6 know no names.
     #[must_use]
-    pub fn auth(&self) -> Vec<&[u8]> {
+    pub(crate) fn auth(&self) -> Vec<&[u8]> {
         let words = [
             Some("AUTH"),
             self.username.as_deref(),
@@ -73,12 +73,12 @@ impl RedisCredentialKeys {
 }
 
 /// The reason for refusing a command that [`touches_secrets`].
-pub const TOUCHES_SECRETS: &str =
+pub(crate) const TOUCHES_SECRETS: &str =
     "this command could show or change the server's passwords, and the gate has upstream.credentials";
 
 /// Whether a command could show a password, change one, or open another way into the server. `words` are the command's
 /// words that have arrived so far, and `is_whole` says whether these are all.
-pub fn touches_secrets(words: &[&[u8]], is_whole: bool) -> bool {
+pub(crate) fn touches_secrets(words: &[&[u8]], is_whole: bool) -> bool {
     let word = |index: usize| lower(words.get(index).copied().unwrap_or_default());
     match (&word(0)[..], &word(1)[..]) {
         (b"config", b"get") => !is_whole || !words[2..].iter().all(|name| is_public_setting(name)),
@@ -101,7 +101,7 @@ fn is_public_setting(name: &[u8]) -> bool {
 
 /// The words of a `HELLO` without its `AUTH` option. `None` if the command has an unknown option, because a password
 /// could follow that option.
-pub fn hello_without_auth<'w>(words: &[&'w [u8]]) -> Option<Vec<&'w [u8]>> {
+pub(crate) fn hello_without_auth<'w>(words: &[&'w [u8]]) -> Option<Vec<&'w [u8]>> {
     let (start, mut rest) = words.split_at(words.len().min(2));
     let mut kept = start.to_vec();
     loop {

@@ -12,21 +12,21 @@ use crate::wire::resp::write_error;
 
 /// A refusal of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RedisRefusal {
+pub(crate) struct RedisRefusal {
     /// The part that all protocols have.
-    pub refusal: Refusal,
+    pub(crate) refusal: Refusal,
     /// The index of the rule that refuses the command.
-    pub rule: Option<usize>,
+    pub(crate) rule: Option<usize>,
     /// The command's name, if it is known.
-    pub command: Option<String>,
+    pub(crate) command: Option<String>,
     /// The start of the refused key, if it is known.
-    pub key: Option<Box<str>>,
+    pub(crate) key: Option<Box<str>>,
     /// The command may write keys that it doesn't name.
-    pub has_undeclared_keys: bool,
+    pub(crate) has_undeclared_keys: bool,
     /// The command would have changed the refusal's resource.
-    pub write: bool,
+    pub(crate) write: bool,
     /// The server runs, but the gate's settings don't fit it. No retry helps, so this is no outage.
-    pub is_misconfigured: bool,
+    pub(crate) is_misconfigured: bool,
 }
 
 /// Longer names are truncated in the reply. The log has them whole.
@@ -35,13 +35,13 @@ const NAME_CHARS_MAX: usize = 200;
 impl RedisRefusal {
     /// A refusal that names nothing yet.
     #[must_use]
-    pub fn new(reason: Reason, detail: impl Into<String>) -> RedisRefusal {
+    pub(crate) fn new(reason: Reason, detail: impl Into<String>) -> RedisRefusal {
         RedisRefusal::by(None, Refusal::new(reason, detail))
     }
 
     /// A refusal by this rule.
     #[must_use]
-    pub fn by(rule: Option<usize>, refusal: Refusal) -> RedisRefusal {
+    pub(crate) fn by(rule: Option<usize>, refusal: Refusal) -> RedisRefusal {
         RedisRefusal {
             refusal,
             rule,
@@ -55,14 +55,14 @@ impl RedisRefusal {
 
     /// Adds the command's name.
     #[must_use]
-    pub fn for_command(mut self, command: &str) -> RedisRefusal {
+    pub(crate) fn for_command(mut self, command: &str) -> RedisRefusal {
         self.command = Some(command.to_ascii_uppercase());
         self
     }
 
     /// Adds the refused key. If the refusal comes from the rules, its text also gets the command and the key.
     #[must_use]
-    pub fn for_key(mut self, key: Option<&[u8]>) -> RedisRefusal {
+    pub(crate) fn for_key(mut self, key: Option<&[u8]>) -> RedisRefusal {
         // One byte more than is shown, so that a longer key gets its `…`.
         let start = key.map(|key| &key[..key.len().min(TEXT_BYTES_MAX + 1)]);
         self.key = start.map(|start| String::from_utf8_lossy(start).into());
@@ -89,7 +89,7 @@ impl RedisRefusal {
 
     /// The error as the client reads it. `rule` is the rule's name.
     #[must_use]
-    pub fn line(&self, rule: Option<&str>) -> Vec<u8> {
+    pub(crate) fn line(&self, rule: Option<&str>) -> Vec<u8> {
         let refusal = &self.refusal;
         let mut text = format!("FENCED {}", words(refusal.reason));
         if let (Reason::StaleToken | Reason::StepTooLarge, Some(token), Some(highest)) =

@@ -21,7 +21,7 @@ use crate::gate::upstream::PrimaryTracker;
 use crate::gate::{ExplainOutput, ExplainQuery, VerdictUnit};
 
 /// Explains what the listener would do with the command in `asked`.
-pub fn explain(
+pub(crate) fn explain(
     listener: &ListenerConfig,
     settings: &RedisSettings,
     asked: &ExplainQuery,

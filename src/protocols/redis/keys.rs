@@ -12,7 +12,7 @@ use crate::wire::resp::RespValue;
 
 /// The keys of a command, and whether it may change each.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum CommandKeys {
+pub(crate) enum CommandKeys {
     /// The keys are the words at these places.
     At(SmallVec<(usize, KeyAccess), 4>),
     /// The server has returned the keys. The flag says whether the command may change the key.
@@ -25,7 +25,7 @@ pub enum CommandKeys {
 
 impl CommandKeys {
     /// The keys of a whole command, if its entry in the table tells them.
-    pub fn from_table(entry: &CommandSpec, words: &[&[u8]]) -> Option<CommandKeys> {
+    pub(crate) fn from_table(entry: &CommandSpec, words: &[&[u8]]) -> Option<CommandKeys> {
         match entry.touched(words, words.len()) {
             KeyLookup::Keys(places) => Some(CommandKeys::At(places)),
             KeyLookup::Unclear | KeyLookup::Later => None,
@@ -34,7 +34,7 @@ impl CommandKeys {
 
     /// Whether no key is known.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         match self {
             CommandKeys::At(places) => places.is_empty(),
             CommandKeys::Named(keys) => keys.is_empty(),
@@ -44,12 +44,12 @@ impl CommandKeys {
 
     /// Whether the command could touch any key.
     #[must_use]
-    pub fn is_unknown(&self) -> bool {
+    pub(crate) fn is_unknown(&self) -> bool {
         matches!(self, CommandKeys::Unknown | CommandKeys::NotReported)
     }
 
     /// Each key of a command with these words. A command that is not a write changes none.
-    pub fn of<'w>(
+    pub(crate) fn of<'w>(
         &'w self,
         words: &'w [&'w [u8]],
         write: bool,
@@ -74,7 +74,10 @@ impl CommandKeys {
 ///
 /// # Errors
 /// [`ControlError`].
-pub async fn query_keys(control: &ControlConnection, words: &[&[u8]]) -> Result<CommandKeys, ControlError> {
+pub(crate) async fn query_keys(
+    control: &ControlConnection,
+    words: &[&[u8]],
+) -> Result<CommandKeys, ControlError> {
     // The table lists a renamed command only under its original name. `COMMAND INFO` finds it by its new one.
     let info = control.exchange(&[b"COMMAND", b"INFO", words[0]]).await?;
     if !matches!(info, RespValue::List(_)) {

@@ -20,7 +20,7 @@ mod proof;
 mod run_id;
 mod sentinel;
 mod session;
-mod settings;
+pub(crate) mod settings;
 mod tables;
 mod warnings;
 
@@ -36,9 +36,9 @@ use tokio::net::TcpStream;
 
 use self::control::ControlConnection;
 use self::control_cache::ControlCache;
-pub use self::credentials::RedisUser;
+pub(crate) use self::credentials::RedisUser;
 use self::session::{RedisSessionParts, RedisShell, SessionEnv};
-pub use self::settings::{RedisKeys, RedisSettings};
+pub(crate) use self::settings::{RedisKeys, RedisSettings};
 use crate::base::{ClientCert, IdleFlag};
 use crate::config::{CheckedListener, ConfigReader, ListenerConfig, UpstreamCredentials};
 use crate::decide::proof::{OrphanedSession, ProbeFinding};

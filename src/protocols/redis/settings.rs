@@ -22,9 +22,9 @@ use crate::{scalars, section};
 #[derive(Debug)]
 pub struct RedisSettings {
     /// The keys, as they are read.
-    pub keys: RedisKeys,
+    pub(crate) keys: RedisKeys,
     /// The user of the gate's own connection, on which it asks the server about commands.
-    pub control_user: Option<RedisUser>,
+    pub(crate) control_user: Option<RedisUser>,
     /// The rules, and what happens to commands that no rule matches.
     pub rules: Arc<RedisRules>,
 }
@@ -178,11 +178,11 @@ section! {
 
 scalars! {
     /// Which keys a rule takes.
-    KeyName(KeyPattern): "a pattern as \"orders:{id}*\"", "patterns", ScalarForm::Text, KeyPattern::parse;
+    pub KeyName(KeyPattern): "a pattern as \"orders:{id}*\"", "patterns", ScalarForm::Text, KeyPattern::parse;
     /// The name of a command.
-    CommandName(Box<str>): "the name of a command", "names of commands", ScalarForm::Text, command;
+    pub CommandName(Box<str>): "the name of a command", "names of commands", ScalarForm::Text, command;
     /// A host, and perhaps a port.
-    AdvertisedAddress((String, Option<u16>)): "HOST or HOST:PORT", "addresses", ScalarForm::Text, advertised;
+    pub AdvertisedAddress((String, Option<u16>)): "HOST or HOST:PORT", "addresses", ScalarForm::Text, advertised;
 }
 
 impl Lint for KeyName {
@@ -318,7 +318,7 @@ impl RedisRuleKeys {
 }
 
 /// Checks the keys of a listener. `None` means that a problem was reported.
-pub fn check(reader: &mut ConfigReader, keys: RedisKeys) -> Option<CheckedListener<RedisSettings>> {
+pub(crate) fn check(reader: &mut ConfigReader, keys: RedisKeys) -> Option<CheckedListener<RedisSettings>> {
     let backend = &keys.upstream;
     let settle_after = settle_after(
         reader,

@@ -2,7 +2,7 @@
 //! whether it writes. If the reply describes a command's keys in a way that the gate doesn't know, they count as unknown.
 
 #[cfg(test)]
-pub mod tests;
+pub(crate) mod tests;
 mod version_6;
 
 use super::command::{ConnectionCommand, may_block};
@@ -12,7 +12,7 @@ use crate::decide::rules::redis::{
 use crate::wire::resp::RespValue;
 
 /// `None` if this is not a reply to `COMMAND`.
-pub fn read(reply: &RespValue) -> Option<CommandTable> {
+pub(crate) fn read(reply: &RespValue) -> Option<CommandTable> {
     let mut table = CommandTable::default();
     let lacks_subcommands = version_6::is_from_redis_6(reply);
     for entry in reply.list() {
@@ -30,7 +30,7 @@ pub fn read(reply: &RespValue) -> Option<CommandTable> {
 }
 
 /// Reads the reply to `COMMAND INFO` for one name. `None` if the server has no such command.
-pub fn read_one(reply: &RespValue) -> Option<CommandSpec> {
+pub(crate) fn read_one(reply: &RespValue) -> Option<CommandSpec> {
     command(reply.list().first()?)
 }
 

@@ -19,11 +19,11 @@ use crate::wire::conversation::SqlConversation;
 #[derive(Debug)]
 pub struct ClientServerLink<C> {
     /// To the client.
-    pub client: SqlClientConn,
+    pub(crate) client: SqlClientConn,
     /// To the server.
-    pub server: UpstreamConn,
+    pub(crate) server: UpstreamConn,
     /// The state of the wire protocol, after the messages that have passed between them.
-    pub conversation: C,
+    pub(crate) conversation: C,
 }
 
 /// Why a session ends.
@@ -37,12 +37,12 @@ pub enum SqlSessionEnd {
 
 impl SqlSessionEnd {
     /// The gate ends the session for this reason.
-    pub fn new(reason: Reason, detail: impl Into<String>) -> SqlSessionEnd {
+    pub(crate) fn new(reason: Reason, detail: impl Into<String>) -> SqlSessionEnd {
         Refusal::new(reason, detail).into()
     }
 
     /// The connection to the server failed while nothing was in flight.
-    pub fn unreachable(why: impl Display) -> SqlSessionEnd {
+    pub(crate) fn unreachable(why: impl Display) -> SqlSessionEnd {
         SqlSessionEnd::new(
             Reason::UpstreamUnreachable,
             format!("the connection to the server failed: {why}"),
@@ -66,9 +66,9 @@ impl From<MalformedError> for SqlSessionEnd {
 #[derive(Debug)]
 pub struct SqlClientConn {
     /// The connection.
-    pub stream: NetStream,
+    pub(crate) stream: NetStream,
     /// Bytes that have come and were not handled yet.
-    pub inbox: ByteBuf,
+    pub(crate) inbox: ByteBuf,
 }
 
 impl SqlClientConn {
@@ -77,7 +77,7 @@ impl SqlClientConn {
     ///
     /// # Errors
     /// The client has left.
-    pub async fn read(&mut self, len: usize) -> Result<&[u8], SqlSessionEnd> {
+    pub(crate) async fn read(&mut self, len: usize) -> Result<&[u8], SqlSessionEnd> {
         self.inbox.take_spare();
         self.stream
             .fill(&mut self.inbox, len)
@@ -89,7 +89,7 @@ impl SqlClientConn {
     ///
     /// # Errors
     /// The client has left, or doesn't read.
-    pub async fn send(&mut self, bytes: &[u8]) -> Result<(), SqlSessionEnd> {
+    pub(crate) async fn send(&mut self, bytes: &[u8]) -> Result<(), SqlSessionEnd> {
         let Ok(sent) = timeout(SEND_MAX, self.stream.write_all(bytes)).await else {
             // Nothing may follow a part of a message, so the refusal only reaches the log.
             let _has_left = self.stream.end_writes();
@@ -124,7 +124,7 @@ impl SqlClientConn {
     }
 
     /// Sends a last message, and closes the connection so that the client can read it.
-    pub async fn close(mut self, last: &[u8]) {
+    pub(crate) async fn close(mut self, last: &[u8]) {
         if self.send(last).await.is_ok() {
             linger::close(self.stream, &mut DeadlineTimer::default()).await;
         }
@@ -155,7 +155,7 @@ pub(crate) fn prepend_bytes(buffer: &mut ByteBuf, bytes: &[u8]) {
 ///
 /// # Errors
 /// The connection broke.
-pub async fn read_server(server: &mut UpstreamConn, len: usize) -> Result<&[u8], SqlSessionEnd> {
+pub(crate) async fn read_server(server: &mut UpstreamConn, len: usize) -> Result<&[u8], SqlSessionEnd> {
     if len > MESSAGE_MAX {
         return Err(SqlSessionEnd::unreachable("it speaks another protocol"));
     }
@@ -170,7 +170,7 @@ pub async fn read_server(server: &mut UpstreamConn, len: usize) -> Result<&[u8],
 ///
 /// # Errors
 /// The connection broke.
-pub async fn send_server(server: &mut UpstreamConn, message: &[u8]) -> Result<(), SqlSessionEnd> {
+pub(crate) async fn send_server(server: &mut UpstreamConn, message: &[u8]) -> Result<(), SqlSessionEnd> {
     let mut outbox = ByteBuf::default();
     outbox.end().extend_from_slice(message);
     server

@@ -30,7 +30,11 @@ use crate::marks::keeper::Flight;
 use crate::wire::conversation::{ServerActivity, SqlConversation};
 
 /// Ends a session for this reason.
-pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSessionEnd, idle: &IdleFlag) {
+pub(crate) async fn finish<D: DatabaseDialect>(
+    session: SqlSession<'_, D>,
+    end: SqlSessionEnd,
+    idle: &IdleFlag,
+) {
     // No new holder waits for a statement without a fence, so the gate doesn't read its response. The server may
     // still commit it.
     let runs_unfenced = session.is_fenced()

@@ -7,7 +7,7 @@ use crate::decide::rules::{ClientIdentity, RuleScratch, TokenScope};
 use crate::gate::{ExplainOutput, ExplainQuery, VerdictUnit};
 
 /// Explains what the listener would do with the login in `asked`.
-pub fn explain(
+pub(crate) fn explain(
     listener: &ListenerConfig,
     rules: &DatabaseRules,
     asked: &ExplainQuery,

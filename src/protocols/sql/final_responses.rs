@@ -7,14 +7,14 @@ use crate::base::Reason;
 use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 
 /// The responses that the client gets before the gate's error.
-pub struct FinalResponses<C> {
+pub(crate) struct FinalResponses<C> {
     bytes: Vec<u8>,
     /// The session as the client sees it after these bytes.
     client_view: C,
     /// Further responses are thrown away.
-    pub is_full: bool,
+    pub(crate) is_full: bool,
     /// A statement may have succeeded whose response is not among these bytes.
-    pub is_incomplete: bool,
+    pub(crate) is_incomplete: bool,
     failure: Option<TrailingErrors<C>>,
 }
 
@@ -28,7 +28,7 @@ struct TrailingErrors<C> {
 }
 
 impl<C: SqlConversation> FinalResponses<C> {
-    pub fn new(bytes: Vec<u8>, client_view: C) -> Self {
+    pub(crate) fn new(bytes: Vec<u8>, client_view: C) -> Self {
         FinalResponses {
             bytes,
             client_view,
@@ -39,7 +39,7 @@ impl<C: SqlConversation> FinalResponses<C> {
     }
 
     /// Notes that a message of the server begins. `after` is the session's state after its first piece.
-    pub fn begin_message(&mut self, is_error: bool, after: &C) {
+    pub(crate) fn begin_message(&mut self, is_error: bool, after: &C) {
         match &mut self.failure {
             // The rest of a batch is rolled back with its failed statement.
             Some(failure) if after.has_batch() && after.in_transaction() => failure.awaits_ready = false,
@@ -57,7 +57,7 @@ impl<C: SqlConversation> FinalResponses<C> {
     }
 
     /// Keeps a piece of a response for the client, if there is room.
-    pub fn keep(&mut self, piece: &[u8], after: &C) {
+    pub(crate) fn keep(&mut self, piece: &[u8], after: &C) {
         // A message that is partly kept gets more room, because the gate's error can only follow a whole message.
         let room = KEPT_MAX * if self.client_view.is_receiving() { 2 } else { 1 };
         self.is_full |= self.bytes.len() > room;
@@ -85,7 +85,7 @@ impl<C: SqlConversation> FinalResponses<C> {
     }
 
     /// Sends the responses, and the error as soon as the client would read it. Without a `text`, there is no error.
-    pub async fn deliver(
+    pub(crate) async fn deliver(
         mut self,
         mut client: SqlClientConn,
         reason: Reason,

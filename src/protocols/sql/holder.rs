@@ -48,7 +48,7 @@ use crate::wire::proxy::ProxyHeader;
 #[derive(Debug)]
 pub struct SqlHolder<'k, D: DatabaseDialect> {
     /// The session was started as read-only, because it has no token for its resources.
-    pub is_read_only: bool,
+    pub(crate) is_read_only: bool,
     /// The login passed without claims. An enforcing rule starts such a session as read-only.
     began_without_claims: bool,
     pub(super) proof_state: ProofState,
@@ -125,7 +125,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
 
     /// The gate whose rules the session is under.
     #[must_use]
-    pub fn gate(&self) -> &Arc<Gate<SqlProtocol<D>>> {
+    pub(crate) fn gate(&self) -> &Arc<Gate<SqlProtocol<D>>> {
         &self.serving.gate
     }
 
@@ -163,7 +163,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     ///
     /// # Errors
     /// The step failed, or the time is over.
-    pub async fn in_time<T>(
+    pub(crate) async fn in_time<T>(
         &self,
         step: impl Future<Output = Result<T, SqlSessionEnd>>,
     ) -> Result<T, SqlSessionEnd> {
@@ -180,12 +180,12 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     }
 
     /// Gives the session another `login_timeout`, for a new login.
-    pub fn restart_login(&mut self) {
+    pub(crate) fn restart_login(&mut self) {
         self.login_deadline = Instant::now() + self.gate().settings.limits.login_timeout;
     }
 
     /// Makes the TLS handshake with the client. `None` if it fails.
-    pub async fn start_tls(&mut self, client: SqlClientConn) -> Option<SqlClientConn> {
+    pub(crate) async fn start_tls(&mut self, client: SqlClientConn) -> Option<SqlClientConn> {
         let time_left = self.login_deadline.saturating_duration_since(Instant::now());
         let stream = self
             .gate()
@@ -203,7 +203,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     ///
     /// # Errors
     /// There is no connection.
-    pub async fn connect(&self, wanted: ConnPurpose) -> Result<UpstreamConn, SqlSessionEnd> {
+    pub(crate) async fn connect(&self, wanted: ConnPurpose) -> Result<UpstreamConn, SqlSessionEnd> {
         let server = admission::connect_early(&self.serving.core.pool, wanted).await?;
         server.stream().keep_alive();
         Ok(server)
@@ -218,12 +218,12 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
 
     /// What the client has said about its session.
     #[must_use]
-    pub fn login(&self) -> &DatabaseLogin {
+    pub(crate) fn login(&self) -> &DatabaseLogin {
         &self.login
     }
 
     /// The client has sent a login.
-    pub fn present(&mut self, user: &[u8], database: &[u8], settings: Vec<(Vec<u8>, Vec<u8>)>) {
+    pub(crate) fn present(&mut self, user: &[u8], database: &[u8], settings: Vec<(Vec<u8>, Vec<u8>)>) {
         let login = Arc::make_mut(&mut self.login);
         login.user = String::from_utf8_lossy(user).into_owned();
         login.database = String::from_utf8_lossy(database).into_owned();
@@ -254,7 +254,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
 
     /// Whether the session would be under other fences or have other tokens if `login` were its login.
     #[must_use]
-    pub fn would_change(&self, login: &DatabaseLogin) -> bool {
+    pub(crate) fn would_change(&self, login: &DatabaseLogin) -> bool {
         let old = &self.claims;
         let new = self.claims_of(login);
         match (old.is_enforced(), new.is_enforced()) {
@@ -271,20 +271,20 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
 
     /// The session's rule.
     #[must_use]
-    pub fn rule(&self) -> Option<&DatabaseRule> {
+    pub(crate) fn rule(&self) -> Option<&DatabaseRule> {
         let rules = &self.gate().settings.rules.rules;
         self.claims.rule().map(|index| &rules[index])
     }
 
     /// Whether the session presents a token.
     #[must_use]
-    pub fn has_token(&self) -> bool {
+    pub(crate) fn has_token(&self) -> bool {
         self.claims.all().any(|claim| claim.token.is_some())
     }
 
     /// Whether the session has to start as read-only.
     #[must_use]
-    pub fn must_only_read(&self) -> bool {
+    pub(crate) fn must_only_read(&self) -> bool {
         self.claims.is_enforced() && self.claims.verdict() == Verdict::Pass
     }
 
@@ -326,7 +326,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
 
     /// Why the session's next statement would be refused. This stores no higher token.
     #[must_use]
-    pub fn check_tokens(&self) -> Option<Refusal> {
+    pub(crate) fn check_tokens(&self) -> Option<Refusal> {
         match self.claims.verdict() {
             Verdict::Pass | Verdict::Observe => None,
             Verdict::Refuse(objection) => Some(Refusal::from_objection(objection, &self.claims)),
@@ -394,7 +394,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     }
 
     /// Counts and logs a refusal. Returns its text for the client.
-    pub fn refuse(&self, refusal: &Refusal) -> String {
+    pub(crate) fn refuse(&self, refusal: &Refusal) -> String {
         self.decisions().count_refused(refusal.reason, false);
         self.refuse_uncounted(refusal)
     }

@@ -15,36 +15,36 @@ use super::latest::LastValueCache;
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SqlSessionId {
     /// The version of this record.
-    pub format: u32,
+    pub(crate) format: u32,
     /// The server, as `upstream.url` names it.
-    pub server: String,
+    pub(crate) server: String,
     /// The address that the server's name has led to. Without it, the probe asks by the name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub address: Option<IpAddr>,
+    pub(crate) address: Option<IpAddr>,
     /// Tells the server from all others, and from itself after a restart.
-    pub run: String,
+    pub(crate) run: String,
     /// Tells apart copies of a server with the same `run`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub instance: Option<String>,
+    pub(crate) instance: Option<String>,
     /// The server's number for the session.
-    pub id: u64,
+    pub(crate) id: u64,
     /// When the session began, if the server reuses the numbers of sessions.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub start: String,
+    pub(crate) start: String,
     /// Identifies the session's user. It is set if a server may hide a session even from the same user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub user: Option<String>,
+    pub(crate) user: Option<String>,
     /// The session's database, if `remote_parts` can differ between databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub database: Option<String>,
+    pub(crate) database: Option<String>,
     /// The extensions or engines through which the session's work may reach another server: see `proof/remote.rs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub remote_parts: Vec<String>,
+    pub(crate) remote_parts: Vec<String>,
 }
 
 impl SqlSessionId {
     /// Whether both sessions are at the same run of the same server.
-    pub fn is_at_same_server(&self, other: &SqlSessionId) -> bool {
+    pub(crate) fn is_at_same_server(&self, other: &SqlSessionId) -> bool {
         let instances = self.instance.as_ref().zip(other.instance.as_ref());
         self.run == other.run && instances.is_none_or(|(own, other)| own == other)
     }
@@ -70,7 +70,7 @@ impl OwnSessionId {
         }
     }
 
-    pub fn whole(&self) -> SqlSessionId {
+    pub(crate) fn whole(&self) -> SqlSessionId {
         SqlSessionId {
             id: self.id,
             start: self.start.to_string(),
@@ -83,19 +83,19 @@ impl OwnSessionId {
 #[derive(Debug, Default)]
 pub(crate) struct ProofState {
     /// The session's identity, or why it is unknown. `None` if the gate has not asked.
-    pub own: Option<Result<OwnSessionId, Arc<str>>>,
+    pub(crate) own: Option<Result<OwnSessionId, Arc<str>>>,
     /// The gate's count of orphaned sessions (those with lost responses) when this session last checked them.
-    pub orphan_count_at_last_check: u64,
+    pub(crate) orphan_count_at_last_check: u64,
 }
 
 /// What a session knows of the work that it gives to another process or server.
 #[derive(Debug, Default)]
 pub(super) struct RemoteWork {
     /// See [`SqlSessionId::remote_parts`].
-    pub parts: Vec<String>,
+    pub(crate) parts: Vec<String>,
     /// A statement has named a function that starts work outside the session. That statement may be a prepared one, so
     /// the flag holds for all later statements too.
-    pub detaches: bool,
+    pub(crate) detaches: bool,
 }
 
 #[cfg(test)]

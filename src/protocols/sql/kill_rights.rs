@@ -15,8 +15,8 @@ pub struct KillRights {
 /// The result of one test of the login. It is stored on drop, so that an abandoned test leaves no old result in place.
 pub(super) struct RightsTrial<'r> {
     kill_rights: &'r KillRights,
-    pub has_logged_in: bool,
-    pub has_rights: bool,
+    pub(crate) has_logged_in: bool,
+    pub(crate) has_rights: bool,
 }
 
 impl KillRights {

@@ -37,16 +37,17 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 
-pub use self::connections::{ClientServerLink, SqlClientConn, SqlSessionEnd, read_server, send_server};
+pub(crate) use self::connections::{
+    ClientServerLink, SqlClientConn, SqlSessionEnd, read_server, send_server,
+};
 use self::holder::KeeperChain;
-pub use self::holder::SqlHolder;
+pub(crate) use self::holder::SqlHolder;
 use self::identity::SqlSessionId;
 pub(crate) use self::kill_rights::KillRights;
 use self::latest::LastValueCache;
 pub(crate) use self::names::{SessionNames, check_login, shown, unread_name_refusal};
-pub use self::session::ScreenResult;
-pub(crate) use self::session::SqlSession;
-pub use self::settings::{SqlRuleKeys, SqlServerKeys, SqlSessionKeys, SqlSettings, check};
+pub(crate) use self::session::{ScreenResult, SqlSession};
+pub(crate) use self::settings::{SqlRuleKeys, SqlServerKeys, SqlSessionKeys, SqlSettings, check};
 use crate::base::IdleFlag;
 use crate::config::{CheckedListener, ConfigReader, ConfigSection, ListenerConfig};
 use crate::decide::proof::{OrphanedSession, ProbeFinding};

@@ -41,7 +41,7 @@ impl PartialEq for SessionNames {
 }
 
 impl SessionNames {
-    pub fn new<D: DatabaseDialect>(holder: &SqlHolder<'_, D>, reserved: &'static str) -> SessionNames {
+    pub(crate) fn new<D: DatabaseDialect>(holder: &SqlHolder<'_, D>, reserved: &'static str) -> SessionNames {
         let rules = &holder.gate().settings.rules;
         let own = holder.rule().into_iter().flat_map(DatabaseRule::settings);
         let of_others = rules.representative_rules().flat_map(DatabaseRule::settings);
@@ -63,7 +63,7 @@ impl SessionNames {
     }
 
     /// The names under the session's present rules.
-    pub fn of<D: DatabaseDialect>(&mut self, holder: &SqlHolder<'_, D>) -> &ReservedNames {
+    pub(crate) fn of<D: DatabaseDialect>(&mut self, holder: &SqlHolder<'_, D>) -> &ReservedNames {
         let is_same = self.0.rules.as_ptr() == Arc::as_ptr(&holder.gate().settings.rules)
             && self.0.rule == holder.rule().map(|rule| rule.index);
         if !is_same {
@@ -73,7 +73,7 @@ impl SessionNames {
     }
 
     /// Like [`SessionNames::of`], together with the rule's harmless statements.
-    pub fn with_harmless<D: DatabaseDialect>(
+    pub(crate) fn with_harmless<D: DatabaseDialect>(
         &mut self,
         holder: &SqlHolder<'_, D>,
     ) -> (&ReservedNames, &HarmlessStatements) {

@@ -30,20 +30,20 @@ use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 
 /// A session whose login has ended.
 pub struct SqlSession<'k, D: DatabaseDialect> {
-    pub dialect: D,
-    pub holder: SqlHolder<'k, D>,
+    pub(crate) dialect: D,
+    pub(crate) holder: SqlHolder<'k, D>,
     /// It is declared before `flight`, so that a dropped session resets the connection before the flight ends. A flight
     /// that ends without its responses is *in doubt*: its writes may still take effect.
-    pub link: ClientServerLink<D::Conversation>,
-    pub flight: Option<Flight<'k>>,
+    pub(crate) link: ClientServerLink<D::Conversation>,
+    pub(crate) flight: Option<Flight<'k>>,
     /// It is declared after `link` and `flight`, so that the connection is closed before the record ends.
     pub(super) record: SqlSessionRecord,
     /// Bytes for the server. The conversation already counts them as sent.
-    pub outbox: ByteBuf,
+    pub(crate) outbox: ByteBuf,
     /// The server had answered everything before the messages in the outbox, and has got none of them.
     was_at_rest: bool,
     /// This many bytes at the front of the server's inbox have passed the conversation, and are for the client.
-    pub answer_len: usize,
+    pub(crate) answer_len: usize,
     /// The flight has carried only messages that change no data, so no token was compared for it.
     is_harmless: bool,
     /// The inbox has no bytes that could be handled.
@@ -106,7 +106,7 @@ impl<D: DatabaseDialect> SqlRelay<D> for SessionScopeRelay {
 }
 
 impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
-    pub fn new(dialect: D, holder: SqlHolder<'k, D>, link: ClientServerLink<D::Conversation>) -> Self {
+    pub(crate) fn new(dialect: D, holder: SqlHolder<'k, D>, link: ClientServerLink<D::Conversation>) -> Self {
         SqlSession {
             dialect,
             holder,
@@ -131,7 +131,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
     }
 
     /// Relays until the session has to end.
-    pub async fn run(&mut self) -> SqlSessionEnd {
+    pub(crate) async fn run(&mut self) -> SqlSessionEnd {
         self.run_as(&mut SessionScopeRelay).await
     }
 

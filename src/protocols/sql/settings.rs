@@ -23,15 +23,15 @@ use crate::{scalars, section};
 #[derive(Debug)]
 pub struct SqlSettings<O> {
     /// The rules.
-    pub rules: Arc<DatabaseRules>,
+    pub(crate) rules: Arc<DatabaseRules>,
     /// Limits for clients.
-    pub limits: SqlLimits,
+    pub(crate) limits: SqlLimits,
     /// Whether each connection begins with a PROXY header.
-    pub accept_proxy: bool,
+    pub(crate) accept_proxy: bool,
     /// How long the gate waits for the response to a statement that it has cancelled.
-    pub response_timeout: Duration,
+    pub(crate) response_timeout: Duration,
     /// The settings that only the listener's dialect has.
-    pub options: O,
+    pub(crate) options: O,
 }
 
 section! {
@@ -167,7 +167,7 @@ section! {
 
 scalars! {
     /// The name of a resource.
-    SqlResourceName(ResourceNaming): "a name such as \"db/{database}\"", "names", ScalarForm::Text, ResourceNaming::template;
+    pub SqlResourceName(ResourceNaming): "a name such as \"db/{database}\"", "names", ScalarForm::Text, ResourceNaming::template;
 }
 
 impl SqlServerKeys {
@@ -358,7 +358,7 @@ impl SqlRuleKeys {
 }
 
 /// Checks the keys of a listener. `None` means that a problem was reported.
-pub fn check<O>(
+pub(crate) fn check<O>(
     reader: &mut ConfigReader,
     (listener, server, session): (&ListenerKeys, &SqlServerKeys, &SqlSessionKeys),
     read: &[ParsedRule<SqlRuleKeys, DatabaseFence>],

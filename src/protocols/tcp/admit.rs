@@ -31,7 +31,7 @@ use crate::wire::proxy;
 
 impl TcpSessionContext<'_> {
     /// Serves the session until it ends.
-    pub async fn serve(mut self, opening: OpenedConnection) {
+    pub(crate) async fn serve(mut self, opening: OpenedConnection) {
         let keeper = self.gate.current_keeper.get();
         let open = self.judge(&opening);
         let asked = opening.destination();
@@ -210,7 +210,7 @@ impl TcpSessionContext<'_> {
     // ---- the end of a session under way
 
     /// Refuses a session that was stopped after its admission. `client` is `None` if it is reset elsewhere.
-    pub fn refuse_cut(&self, client: Option<NetStream>, cut: FlightCut) {
+    pub(crate) fn refuse_cut(&self, client: Option<NetStream>, cut: FlightCut) {
         let resource_claims = resource_claims_of(&self.scratch.claims);
         let refusal = Refusal::cut(cut, &resource_claims, &self.gate.current_keeper.get());
         self.gate.refuse(client, self.origin, &self.stated, &refusal);
@@ -218,7 +218,7 @@ impl TcpSessionContext<'_> {
 
     /// Ends the session's flight without a confirmation by the backend. Whatever the session has sent is in doubt from now
     /// on: it may still take effect.
-    pub fn lose(&self, flight: Flight<'_>, reason: &'static str) {
+    pub(crate) fn lose(&self, flight: Flight<'_>, reason: &'static str) {
         flight
             .settles_after(self.gate.settle_after())
             .lose(&LostResponse {
@@ -233,7 +233,7 @@ impl TcpSessionContext<'_> {
     }
 
     /// Logs that the session broke. It is not counted, because it was counted when it was admitted.
-    pub fn log_broken(&self, client: Option<NetStream>, why: &str, in_doubt: bool) {
+    pub(crate) fn log_broken(&self, client: Option<NetStream>, why: &str, in_doubt: bool) {
         let claim = self.scratch.claims.get(0);
         paced!(
             info,

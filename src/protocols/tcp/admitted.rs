@@ -12,7 +12,7 @@ use crate::decide::rules::{ClientIdentity, SessionOpening, TcpRule};
 use crate::gate::admission::resource_claim;
 
 /// The opening of a session, and the fences that it is under.
-pub struct AdmittedOpening {
+pub(crate) struct AdmittedOpening {
     tlvs: Vec<(u8, Vec<u8>)>,
     preface: Option<(String, Option<String>)>,
     labels: TokenLabels,
@@ -23,7 +23,7 @@ pub struct AdmittedOpening {
 
 impl AdmittedOpening {
     /// `claims` are those that the session's own rule has found in this opening.
-    pub fn new(
+    pub(crate) fn new(
         opening: &SessionOpening<'_>,
         labels: TokenLabels,
         from: &ClientIdentity<'_>,
@@ -49,7 +49,7 @@ impl AdmittedOpening {
     }
 
     /// Whether this rule would take the session, and put it under no other fence than it is under already.
-    pub fn is_allowed_by(&self, rule: &TcpRule) -> bool {
+    pub(crate) fn is_allowed_by(&self, rule: &TcpRule) -> bool {
         let tlvs: Vec<(u8, &[u8])> = self
             .tlvs
             .iter()

@@ -42,15 +42,15 @@ section! {
 #[derive(Clone, Debug)]
 pub struct TcpUpstream {
     /// Where the keys stand.
-    pub places: KeyPlaces,
+    pub(crate) places: KeyPlaces,
     /// The backend's address. With destinations, it names all of them, and nothing can connect to it.
-    pub url: UpstreamUrl,
+    pub(crate) url: UpstreamUrl,
     /// How long what a session sent may still take effect once its connection is lost.
-    pub settle_after: Duration,
+    pub(crate) settle_after: Duration,
     /// Whether the backend is told the client's address.
     pub proxy_protocol: ProxyProtocol,
     /// More keys of the same map.
-    pub shared: UpstreamKeys,
+    pub(crate) shared: UpstreamKeys,
     /// Empty if there is one backend.
     pub(super) destinations: Vec<AddressSet>,
     pub(super) after_close: AfterClose,
@@ -82,7 +82,7 @@ words! {
 
 scalars! {
     /// An entry of `destinations`.
-    DestinationNodes(AddressSet): "HOST:PORT or CIDR:PORT", "addresses", ScalarForm::Text, nodes;
+    pub DestinationNodes(AddressSet): "HOST:PORT or CIDR:PORT", "addresses", ScalarForm::Text, nodes;
 }
 
 fn nodes(text: &str) -> Result<AddressSet, String> {

@@ -9,7 +9,7 @@ use crate::decide::rules::{
 use crate::gate::{ExplainOutput, ExplainQuery, VerdictUnit};
 
 /// Explains what the listener would do with the session in `asked`.
-pub fn explain(
+pub(crate) fn explain(
     listener: &ListenerConfig,
     settings: &TcpSettings,
     asked: &ExplainQuery,

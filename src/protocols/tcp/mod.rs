@@ -8,21 +8,21 @@
 
 mod admit;
 mod admitted;
-mod backend;
+pub(crate) mod backend;
 mod destination;
 mod explain;
 mod opening;
 mod session;
-mod settings;
+pub(crate) mod settings;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio::net::TcpStream;
 
-pub use self::backend::ProxyProtocol;
+pub(crate) use self::backend::ProxyProtocol;
 use self::opening::{OpenedConnection, OpeningError};
-pub use self::settings::{TcpKeys, TcpLimits, TcpSettings};
+pub(crate) use self::settings::{TcpKeys, TcpSettings};
 use crate::base::IdleFlag;
 use crate::config::{CheckedListener, ConfigReader, ListenerConfig};
 use crate::decide::rules::{RuleScratch, TcpRule};

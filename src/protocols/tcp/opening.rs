@@ -18,10 +18,10 @@ use crate::wire::proxy::{ProxyAddresses, ProxyHeader};
 
 /// A session that was opened, and that its rule has not judged yet.
 #[derive(Debug)]
-pub struct OpenedConnection {
-    pub client: NetStream,
+pub(crate) struct OpenedConnection {
+    pub(crate) client: NetStream,
     /// The names in the client's certificate.
-    pub cert: Option<ClientCert>,
+    pub(crate) cert: Option<ClientCert>,
     /// The whole PROXY header; empty where none is expected.
     header: Vec<u8>,
     /// The bytes of the session that have come. The preface is at the front.
@@ -35,7 +35,7 @@ pub struct OpenedConnection {
 
 /// Why a session was not opened.
 #[derive(Debug)]
-pub enum OpeningError {
+pub(crate) enum OpeningError {
     /// The client left before it had sent anything.
     Ended,
     /// TLS's handshake failed, for this reason.
@@ -48,7 +48,7 @@ const HEADER_TIMEOUT_TEXT: &str = "the PROXY header or the preface did not arriv
 
 impl OpenedConnection {
     /// Reads the opening of a new connection. It adds the client's address to `origin` as soon as a PROXY header tells it.
-    pub async fn read(
+    pub(crate) async fn read(
         gate: &TcpGate,
         socket: TcpStream,
         origin: &mut ClientOrigin,
@@ -109,7 +109,7 @@ impl OpenedConnection {
     }
 
     /// Calls `inspect` with what the client has announced: the TLVs, the preface and its labels.
-    pub fn judge<T>(&self, inspect: impl FnOnce(&rules::SessionOpening<'_>, TokenLabels) -> T) -> T {
+    pub(crate) fn judge<T>(&self, inspect: impl FnOnce(&rules::SessionOpening<'_>, TokenLabels) -> T) -> T {
         let header = ProxyHeader::parse(&self.header, self.max).ok().flatten();
         let tlvs: SmallVec<(u8, &[u8]), 8> = header.iter().flat_map(|(header, _)| header.tlvs()).collect();
         let (preface, labels) = match self.preface() {
@@ -132,7 +132,7 @@ impl OpenedConnection {
     }
 
     /// Returns the client's stream, the addresses of both ends, and the session's own bytes that have come so far.
-    pub fn begin(mut self) -> (NetStream, ProxyAddresses, ByteBuf) {
+    pub(crate) fn begin(mut self) -> (NetStream, ProxyAddresses, ByteBuf) {
         self.inbox.consume(self.preface);
         (self.client, self.addresses, self.inbox)
     }

@@ -28,7 +28,7 @@ use crate::marks::keeper::{ExpiryWaiter, Flight, FlightCut, FlightWatch};
 use crate::net::{DeadlineTimer, NetStream, SlowReader};
 
 /// A session that is admitted and connected.
-pub struct TcpSession<'a, 'k> {
+pub(crate) struct TcpSession<'a, 'k> {
     context: &'a TcpSessionContext<'a>,
     /// Signals that a reload ends the session. `None` once it has done so.
     open: Option<&'a OpenSession<TcpSettings>>,
@@ -105,7 +105,7 @@ const BUSY_MAX: u32 = 16;
 
 impl<'a, 'k> TcpSession<'a, 'k> {
     /// A session that begins now. The bytes in `outbox` go to the backend first, and those in `reply` to the client.
-    pub fn new(
+    pub(crate) fn new(
         (context, open): (&'a TcpSessionContext<'a>, &'a OpenSession<TcpSettings>),
         mut client: NetStream,
         conn: UpstreamConn,
@@ -140,7 +140,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
     }
 
     /// Runs the session until it ends.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut closing = pin!(self.context.gate.phase.closing());
         // This comes before the first check of the phase, so that the closing is not missed.
         closing.as_mut().enable();

@@ -99,7 +99,7 @@ section! {
 
 scalars! {
     /// The name of a resource, in which nothing is captured.
-    TcpResourceName(Box<str>): "a name as \"db/main\"", "names", ScalarForm::Text, resource_name;
+    pub TcpResourceName(Box<str>): "a name as \"db/main\"", "names", ScalarForm::Text, resource_name;
 }
 
 /// Where a token comes from and how it is written.
@@ -222,7 +222,7 @@ impl TcpFenceKeys {
 const ALPN: &[&[u8]] = &[];
 
 /// Checks the keys of a listener. `None` means that a problem was reported.
-pub fn check(reader: &mut ConfigReader, keys: TcpKeys) -> Option<CheckedListener<TcpSettings>> {
+pub(crate) fn check(reader: &mut ConfigReader, keys: TcpKeys) -> Option<CheckedListener<TcpSettings>> {
     let backend = &keys.upstream;
     if backend.shared.tls.is_some() && backend.proxy_protocol == ProxyProtocol::V2 {
         // Backends want the header before the handshake.

@@ -14,11 +14,11 @@ pub struct EffectiveConfig {
     /// The whole configuration, with defaults and without secrets.
     pub json: Value,
     /// The warnings that `fencegate check` gives for it.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// The kind of token (single number or pair) that the rules read for each resource.
-    pub kinds: TokenKinds,
+    pub(crate) kinds: TokenKinds,
     /// The token format, if it is the same for all rules.
-    pub format: Option<TokenFormat>,
+    pub(crate) format: Option<TokenFormat>,
 }
 
 impl EffectiveConfig {

@@ -19,7 +19,7 @@ use crate::decide::rules::RuleMode;
 use crate::gate::{AnyGate, ExplainQuery};
 
 /// The listeners in use, in the order of the configuration. Each comes with its gate, which handles its requests.
-pub type ListenerGates = Vec<(Arc<ListenerConfig>, Arc<dyn AnyGate>)>;
+pub(crate) type ListenerGates = Vec<(Arc<ListenerConfig>, Arc<dyn AnyGate>)>;
 
 /// `GET /api/v1/rules`. The requests that no rule matches have an entry without a name.
 pub(super) async fn rules(State(admin): State<AdminState>) -> Result<Response, AdminProblem> {

@@ -41,11 +41,10 @@ use tokio::sync::mpsc;
 
 pub use self::effective::EffectiveConfig;
 use self::guard::AccessPolicy;
-pub use self::listeners::ListenerGates;
+pub(crate) use self::listeners::ListenerGates;
 use self::problem::AdminProblem;
-pub(crate) use self::reload::OLD_WRITES_WAIT_MAX;
-pub use self::reload::{ReloadError, ReloadReport, ReloadRequest};
-pub use self::serve::serve;
+pub(crate) use self::reload::{OLD_WRITES_WAIT_MAX, ReloadError, ReloadReport, ReloadRequest};
+pub(crate) use self::serve::serve;
 use crate::base::Secret;
 use crate::base::clock::wall_ms;
 use crate::base::time::rfc3339;
@@ -57,32 +56,32 @@ use crate::observe::{GaugeLevels, Metrics, MetricsFormat};
 
 /// The parts of the process that the admin endpoints show and act on.
 #[derive(Clone, Debug)]
-pub struct AdminState {
+pub(crate) struct AdminState {
     /// The keeper, which holds the fences of all resources.
-    pub current_keeper: Arc<CurrentKeeper>,
+    pub(crate) current_keeper: Arc<CurrentKeeper>,
     /// If the marks are in etcd: the agent, which acquires and renews this instance's lease there.
-    pub agent: Option<Arc<EtcdAgent>>,
+    pub(crate) agent: Option<Arc<EtcdAgent>>,
     /// The metrics.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
     /// The log, which counts the lines that it had to drop.
-    pub log: LogHandle,
+    pub(crate) log: LogHandle,
     /// How many connections may be open at the same time.
-    pub connections_max: usize,
+    pub(crate) connections_max: usize,
     /// Whether this instance takes writes: from the moment that every listener is open until it is told to
     /// stop.
-    pub ready: Arc<AtomicBool>,
+    pub(crate) ready: Arc<AtomicBool>,
     /// The TLS settings of the admin address.
-    pub tls: Option<Arc<ServerTls>>,
+    pub(crate) tls: Option<Arc<ServerTls>>,
     /// The admin token that clients must present, if one is configured.
-    pub token: Option<Secret>,
+    pub(crate) token: Option<Secret>,
     /// Whether only changes need that token.
-    pub has_open_reads: bool,
+    pub(crate) has_open_reads: bool,
     /// The configuration in use.
-    pub effective: Arc<ArcSwap<EffectiveConfig>>,
+    pub(crate) effective: Arc<ArcSwap<EffectiveConfig>>,
     /// The listeners in use.
-    pub gates: Arc<ArcSwap<ListenerGates>>,
+    pub(crate) gates: Arc<ArcSwap<ListenerGates>>,
     /// The channel for requests to reload the configuration.
-    pub reloads: mpsc::Sender<ReloadRequest>,
+    pub(crate) reloads: mpsc::Sender<ReloadRequest>,
 }
 
 impl AdminState {

@@ -20,32 +20,32 @@ use super::{AdminState, blocking, body};
 
 /// A request to read the configuration file again, and to use it if it is valid.
 #[derive(Debug)]
-pub struct ReloadRequest {
+pub(crate) struct ReloadRequest {
     /// Stop fencing requests under earlier names of their resources.
-    pub forget_old_names: bool,
+    pub(crate) forget_old_names: bool,
     /// The channel for the outcome.
-    pub reply: oneshot::Sender<Result<ReloadReport, ReloadError>>,
+    pub(crate) reply: oneshot::Sender<Result<ReloadReport, ReloadError>>,
 }
 
 /// What a new configuration has changed.
 #[derive(Clone, PartialEq, Eq, Serialize, Debug, Default)]
-pub struct ReloadReport {
+pub(crate) struct ReloadReport {
     /// The file that the gate has read.
-    pub file: String,
+    pub(crate) file: String,
     /// The keys whose values have changed.
-    pub changed: Vec<String>,
+    pub(crate) changed: Vec<String>,
     /// Warnings about the new configuration.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// The listeners whose requests are also fenced under earlier names.
-    pub old_names: Vec<String>,
+    pub(crate) old_names: Vec<String>,
     /// How many open sessions were ended, because they could have bypassed the new rules.
-    pub ended_sessions: usize,
+    pub(crate) ended_sessions: usize,
 }
 
 /// Why the new configuration was refused, with a line for each problem.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct ReloadError(pub String);
+pub(crate) struct ReloadError(pub(crate) String);
 
 /// The body of the request.
 #[derive(Deserialize, Debug, Default)]

@@ -46,7 +46,7 @@ const SEND_BUFFER_BYTES: usize = 64 * 1024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves the admin address until `stop` is ready. Requests that are under way may still finish.
-pub async fn serve(
+pub(crate) async fn serve(
     listener: TcpListener,
     admin: AdminState,
     stop: impl Future<Output = ()> + Send + 'static,

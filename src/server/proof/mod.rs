@@ -28,7 +28,7 @@ use crate::marks::keeper::{CurrentKeeper, Keeper};
 use crate::marks::ledger::LedgerError;
 
 /// The backends of the process, with the resources that can be written at each, and their provers.
-pub struct ProofCoordinator {
+pub(crate) struct ProofCoordinator {
     current_keeper: Arc<CurrentKeeper>,
     /// A keeper is replaced under this lock, so that the new keeper misses no change.
     state: Mutex<CoordinatorState>,
@@ -50,7 +50,7 @@ type NamePatternSet = BTreeSet<String>;
 
 impl ProofCoordinator {
     /// Records what the listeners can write. Call it before the first listeners open.
-    pub fn start(
+    pub(crate) fn start(
         current_keeper: &Arc<CurrentKeeper>,
         all: &[ConfiguredListener],
     ) -> Result<Arc<ProofCoordinator>, ServerError> {
@@ -65,7 +65,11 @@ impl ProofCoordinator {
     }
 
     /// Records what these listeners can write. Call it before they serve. It may block on the ledger.
-    pub fn prepare(&self, all: &[ConfiguredListener], forget_old_names: bool) -> Result<(), LedgerError> {
+    pub(crate) fn prepare(
+        &self,
+        all: &[ConfiguredListener],
+        forget_old_names: bool,
+    ) -> Result<(), LedgerError> {
         let mut state = self.state.lock();
         for (configured, patterns) in all.iter().zip(state.patterns_of(all, forget_old_names)) {
             let reach = state.reaches.entry(configured.listener.upstream.to_string());
@@ -81,7 +85,7 @@ impl ProofCoordinator {
     }
 
     /// Records that these listeners serve now. `gates` are their gates, in the same order.
-    pub fn serve(
+    pub(crate) fn serve(
         &self,
         all: &[ConfiguredListener],
         gates: impl Iterator<Item = (Arc<ListenerConfig>, Arc<dyn AnyGate>)>,
@@ -111,7 +115,7 @@ impl ProofCoordinator {
     }
 
     /// Records more name patterns for each present listener, before it fences under them. It may block on the ledger.
-    pub fn add_names(&self, added: Vec<Vec<String>>) -> Result<(), LedgerError> {
+    pub(crate) fn add_names(&self, added: Vec<Vec<String>>) -> Result<(), LedgerError> {
         if added.iter().all(Vec::is_empty) {
             return Ok(());
         }
@@ -131,7 +135,7 @@ impl ProofCoordinator {
     }
 
     /// Describes the backends to a new keeper, and then makes it the current keeper, so that it admits requests.
-    pub fn replace_keeper(&self, keeper: Arc<Keeper>) -> Result<(), ServerError> {
+    pub(crate) fn replace_keeper(&self, keeper: Arc<Keeper>) -> Result<(), ServerError> {
         let state = self.state.lock();
         match keeper.record_upstreams(&state.reaches()) {
             Ok(()) => self.current_keeper.replace(keeper),
@@ -144,7 +148,7 @@ impl ProofCoordinator {
     }
 
     /// Whether a probe is expected to bring proof that ends some wait early.
-    pub fn expects_early_proof(&self) -> bool {
+    pub(crate) fn expects_early_proof(&self) -> bool {
         let keeper = self.current_keeper.get();
         let now = Instant::now();
         let registry = keeper.orphans();
@@ -153,7 +157,7 @@ impl ProofCoordinator {
     }
 
     /// Makes the provers probe for the unresolved orphans. It runs until the task is aborted.
-    pub async fn poll_upstreams(self: Arc<Self>) {
+    pub(crate) async fn poll_upstreams(self: Arc<Self>) {
         let mut poller = OrphanPoller::default();
         loop {
             let keeper = self.current_keeper.get();

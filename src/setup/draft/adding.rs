@@ -19,7 +19,7 @@ use crate::setup::error::SetupInputError;
 
 impl ConfigDraft {
     /// Begins a draft that adds a job, or more stores of a job, to the `existing` configuration.
-    pub fn adding_to(
+    pub(crate) fn adding_to(
         existing: ExistingConfig,
         output: &Path,
         mut options: InitOptions,
@@ -95,23 +95,23 @@ impl ConfigDraft {
     }
 
     /// The owner of the rules that this draft adds.
-    pub fn owner(&self) -> RuleOwner {
+    pub(crate) fn owner(&self) -> RuleOwner {
         self.options.owner()
     }
 
     /// Whether a rule with this owner belongs to the draft's job. A service (whose clients name their own resources)
     /// never counts as the same job as another service.
-    pub fn owns(&self, owner: &RuleOwner) -> bool {
+    pub(crate) fn owns(&self, owner: &RuleOwner) -> bool {
         *owner == self.owner() && *owner != RuleOwner::Service
     }
 
     /// Whether the listener has rules that compare tokens, and all these rules belong to the draft's job.
-    pub fn owns_all_rules_of(&self, listener: &ExistingListener) -> bool {
+    pub(crate) fn owns_all_rules_of(&self, listener: &ExistingListener) -> bool {
         listener.fenced_rules().next().is_some() && listener.fenced_rules().all(|rule| self.owns(&rule.owner))
     }
 
     /// Adds rules to an existing listener. Returns the `HOST:PORT` at which the jobs reach that listener.
-    pub fn extend(
+    pub(crate) fn extend(
         &mut self,
         listener: &ExistingListener,
         rules: Vec<Yaml>,
@@ -136,7 +136,7 @@ impl ConfigDraft {
     }
 
     /// Adds the key `upstream.referer_file` to an existing listener. Returns the path that is the key's value.
-    pub fn add_referer_file(&mut self, listener: &ExistingListener) -> io::Result<String> {
+    pub(crate) fn add_referer_file(&mut self, listener: &ExistingListener) -> io::Result<String> {
         let path = self.referer_file()?;
         self.changes.push(ConfigEdit {
             list: EditedList::Upstream(listener.index),
@@ -146,7 +146,7 @@ impl ConfigDraft {
     }
 
     /// Removes rules from an existing listener. Call this before other changes of the listener, which shift indexes.
-    pub fn remove_rules(&mut self, listener: &ExistingListener, indexes: &[usize]) {
+    pub(crate) fn remove_rules(&mut self, listener: &ExistingListener, indexes: &[usize]) {
         self.changes.extend(indexes.iter().rev().map(|index| ConfigEdit {
             list: EditedList::Rules(listener.index),
             kind: EditKind::Remove(*index),
@@ -154,7 +154,7 @@ impl ConfigDraft {
     }
 
     /// Takes all edits of the existing file out of the draft, in the order in which they must be applied.
-    pub fn take_changes(&mut self) -> Vec<ConfigEdit> {
+    pub(crate) fn take_changes(&mut self) -> Vec<ConfigEdit> {
         let lists = [
             (EditedList::Locks, self.locks()),
             (EditedList::Listeners, self.listeners.clone()),

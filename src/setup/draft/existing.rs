@@ -30,14 +30,14 @@ pub(crate) struct ExistingConfig {
 
 #[derive(Deserialize)]
 pub(super) struct ExistingAdmin {
-    pub bind: String,
+    pub(crate) bind: String,
 }
 
 #[derive(Deserialize)]
 pub(super) struct ExistingLock {
-    pub name: String,
-    pub lock: String,
-    pub resource: String,
+    pub(crate) name: String,
+    pub(crate) lock: String,
+    pub(crate) resource: String,
 }
 
 #[derive(Clone, Deserialize)]
@@ -45,37 +45,37 @@ pub(crate) struct ExistingListener {
     /// The listener's position in the file's `listeners`.
     #[serde(skip)]
     pub(super) index: usize,
-    pub name: String,
+    pub(crate) name: String,
     pub(super) bind: String,
-    pub protocol: String,
+    pub(crate) protocol: String,
     pub(super) allow: Option<ExistingAllow>,
     pub(super) tls: Option<ExistingTls>,
-    pub upstream: Value,
-    pub lock_down: Option<LockDown>,
+    pub(crate) upstream: Value,
+    pub(crate) lock_down: Option<LockDown>,
     #[serde(default)]
-    pub clients: Value,
+    pub(crate) clients: Value,
     #[serde(default)]
-    pub s3: Value,
+    pub(crate) s3: Value,
     /// The methods that count as reads. Only HTTP listeners have them.
     #[serde(default)]
-    pub safe_methods: Vec<String>,
+    pub(crate) safe_methods: Vec<String>,
     rules: Option<Vec<ExistingRule>>,
 }
 
 #[derive(Clone, Deserialize)]
 pub(super) struct ExistingAllow {
-    pub cidr: Vec<String>,
+    pub(crate) cidr: Vec<String>,
 }
 
 #[derive(Clone, Deserialize)]
 pub(super) struct ExistingTls {
-    pub cert_file: PathBuf,
-    pub key_file: PathBuf,
+    pub(crate) cert_file: PathBuf,
+    pub(crate) key_file: PathBuf,
 }
 
 #[derive(Clone, Deserialize)]
 pub(crate) struct ExistingRule {
-    pub name: String,
+    pub(crate) name: String,
     #[serde(default, rename = "match")]
     conditions: Value,
     action: Option<String>,
@@ -87,7 +87,7 @@ pub(crate) struct ExistingRule {
     fold_case: bool,
     safe_methods: Option<Vec<String>>,
     #[serde(skip)]
-    pub owner: RuleOwner,
+    pub(crate) owner: RuleOwner,
 }
 
 /// The job or the service whose tokens a rule compares.

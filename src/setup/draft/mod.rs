@@ -47,19 +47,19 @@ pub(crate) struct ConfigDraft {
     file: String,
     /// The configuration's path without its extension. The paths of the secret files begin with it.
     stem: String,
-    pub options: InitOptions,
+    pub(crate) options: InitOptions,
     /// The `store.id` of a new file, which identifies the gate's stored tokens.
-    pub marks_id: Option<String>,
+    pub(crate) marks_id: Option<String>,
     /// The key `env_file` of the job's file, which `hold -f` reads (`unit.rs`).
-    pub env_file: Option<String>,
+    pub(crate) env_file: Option<String>,
     /// The address at which the jobs reach the gate.
-    pub ip: IpAddr,
-    pub tls: Option<GateTls>,
-    pub existing: ExistingConfig,
+    pub(crate) ip: IpAddr,
+    pub(crate) tls: Option<GateTls>,
+    pub(crate) existing: ExistingConfig,
     /// Whether the existing file has other stores of this job.
-    pub is_known_job: bool,
+    pub(crate) is_known_job: bool,
     /// Whether a new listener uses the role for S3 that the options name.
-    pub uses_role: bool,
+    pub(crate) uses_role: bool,
     /// The ports and the names that are in use already.
     taken: HashSet<String>,
     admin: Yaml,
@@ -72,42 +72,42 @@ pub(crate) struct ConfigDraft {
     extended_listeners: Vec<String>,
     /// The path of the file with the lock-down's secret, if this draft has added that file.
     new_referer_file: Option<String>,
-    pub resources: DraftResources,
+    pub(crate) resources: DraftResources,
     /// The secret files to write, each as its path and its content.
-    pub secrets: Vec<(String, String)>,
+    pub(crate) secrets: Vec<(String, String)>,
     /// The reads that must succeed through a temporary gate before the configuration is written.
-    pub trial_reads: Vec<TrialRead>,
-    pub steps: NextSteps,
+    pub(crate) trial_reads: Vec<TrialRead>,
+    pub(crate) steps: NextSteps,
 }
 
 /// A read of one folder, bucket or database that `init` makes twice: directly, and through a temporary gate.
 pub(crate) struct TrialRead {
     /// The name of the listener that the read goes through.
-    pub listener: String,
+    pub(crate) listener: String,
     /// The URL that the job will give to `--via`.
-    pub via: String,
+    pub(crate) via: String,
     /// The store's own URL with the job's login, for the direct read.
-    pub store: Endpoint,
+    pub(crate) store: Endpoint,
     /// The `Host` field of the job's requests. `None` if it is the address of `hold`'s local port.
-    pub host: Option<String>,
+    pub(crate) host: Option<String>,
 }
 
 /// The options of `init`.
 #[derive(Default)]
 pub(crate) struct InitOptions {
-    pub lock_name: Option<String>,
+    pub(crate) lock_name: Option<String>,
     /// The networks of the hosts on which the jobs run (`--jobs`).
-    pub jobs: Vec<IpNet>,
+    pub(crate) jobs: Vec<IpNet>,
     /// The files with the gate's certificate and its key.
-    pub tls: Option<(PathBuf, PathBuf)>,
+    pub(crate) tls: Option<(PathBuf, PathBuf)>,
     /// The tables of `--guard`. If there are any, the draft is for a service whose transactions send their own
     /// tokens.
-    pub guards: Vec<(TableName, RowPattern)>,
+    pub(crate) guards: Vec<(TableName, RowPattern)>,
     /// The value of `--lock-down`. With `None`, `init` chooses by what it finds at each store.
-    pub lock_down: Option<LockDown>,
-    pub role: RoleArgs,
+    pub(crate) lock_down: Option<LockDown>,
+    pub(crate) role: RoleArgs,
     /// Whether the gate will run as the systemd service (`--service`).
-    pub is_for_unit: bool,
+    pub(crate) is_for_unit: bool,
 }
 
 impl InitOptions {
@@ -122,7 +122,7 @@ impl InitOptions {
 
 impl ConfigDraft {
     /// Begins the draft of a new configuration file.
-    pub fn new(output: &Path, options: InitOptions) -> Result<ConfigDraft, NewDraftError> {
+    pub(crate) fn new(output: &Path, options: InitOptions) -> Result<ConfigDraft, NewDraftError> {
         let mut draft = ConfigDraft::empty(output, options)?;
         draft.admin = draft.admin()?;
         Ok(draft)
@@ -161,7 +161,7 @@ impl ConfigDraft {
 
     /// Whether a store's lock-down is by network, and not by account. A hosted store gets that by default, because
     /// its users can't change its accounts or its files.
-    pub fn locks_down_network(&self, is_hosted: bool) -> bool {
+    pub(crate) fn locks_down_network(&self, is_hosted: bool) -> bool {
         self.options
             .lock_down
             .map_or(is_hosted, |choice| choice == LockDown::Network)
@@ -169,14 +169,14 @@ impl ConfigDraft {
 
     /// The key `lock_down` for a new listener. It records the choice, because a later run must choose the same even
     /// if it can't reach the store.
-    pub fn lock_down_key(&self, is_by_network: bool) -> Yaml {
+    pub(crate) fn lock_down_key(&self, is_by_network: bool) -> Yaml {
         let chosen = self.options.lock_down.map(|_| "account");
         yaml! { lock_down: is_by_network.then_some("network").or(chosen) }
     }
 
     /// The path of the secret that the gate sends in `Referer`, so that an S3 policy can recognize its writes. All
     /// listeners of a configuration share this secret, and the names of its policies are derived from it.
-    pub fn referer_file(&mut self) -> io::Result<String> {
+    pub(crate) fn referer_file(&mut self) -> io::Result<String> {
         let known = self.existing.listeners.iter().find_map(|one| one.referer_file());
         if let Some(path) = known.or(self.new_referer_file.as_deref()) {
             return Ok(path.to_owned());
@@ -186,7 +186,7 @@ impl ConfigDraft {
     }
 
     /// The indented command line that runs this listener's lock-down script.
-    pub fn run_line(&self, listener: &str) -> String {
+    pub(crate) fn run_line(&self, listener: &str) -> String {
         run_line(&self.file, listener)
     }
 
@@ -202,7 +202,7 @@ impl ConfigDraft {
 
     /// Whether jobs on other hosts will use the gate. The store then sees their requests come from this host's
     /// address.
-    pub fn serves_other_hosts(&self) -> bool {
+    pub(crate) fn serves_other_hosts(&self) -> bool {
         self.options
             .jobs
             .iter()
@@ -210,7 +210,7 @@ impl ConfigDraft {
     }
 
     /// The hosts that can connect to the listeners, as a phrase for the user.
-    pub fn hosts(&self) -> &'static str {
+    pub(crate) fn hosts(&self) -> &'static str {
         if self.serves_other_hosts() {
             "the hosts of --jobs"
         } else {
@@ -219,7 +219,7 @@ impl ConfigDraft {
     }
 
     /// Adds a lock-down step that recognizes the gate by its IP address.
-    pub fn lock_down_by_address(&mut self, step: String) {
+    pub(crate) fn lock_down_by_address(&mut self, step: String) {
         if self.options.jobs.contains(&self.ip.into()) {
             self.steps.add_risk(
                 "A lock-down by address can't stop a job on the gate's own host. Give the gate another host, and name the job's with --jobs.",
@@ -229,7 +229,7 @@ impl ConfigDraft {
     }
 
     /// Reserves this name and returns it. If the name is in use, it gets a number at its end.
-    pub fn unique_name(&mut self, name: &str) -> String {
+    pub(crate) fn unique_name(&mut self, name: &str) -> String {
         let numbered = (2..).map(|number| format!("{name}_{number}"));
         let mut names = [name.to_owned()].into_iter().chain(numbered);
         names
@@ -239,7 +239,7 @@ impl ConfigDraft {
 
     /// Adds a listener with these further keys, at the first free port from `port` on. Returns the `HOST:PORT` at
     /// which the jobs reach the listener.
-    pub fn add_listener(&mut self, name: &str, port: u16, keys: Yaml) -> String {
+    pub(crate) fn add_listener(&mut self, name: &str, port: u16, keys: Yaml) -> String {
         let bind = self.free_address(self.ip, port);
         let start = yaml! {
             name: name,
@@ -258,7 +258,7 @@ impl ConfigDraft {
     }
 
     /// The host name that the jobs must use for the gate, if its certificate lacks its IP address.
-    pub fn host_name(&self) -> Option<&str> {
+    pub(crate) fn host_name(&self) -> Option<&str> {
         self.tls.as_ref()?.name.as_deref()
     }
 
@@ -270,7 +270,7 @@ impl ConfigDraft {
 
     /// Adds an option `--via` to the printed commands. It makes the job connect to the listener instead of the store's
     /// `url`. Returns the URL in that option.
-    pub fn add_via(&mut self, variable: &str, url: &Endpoint, listener: &str, user: &str) -> String {
+    pub(crate) fn add_via(&mut self, variable: &str, url: &Endpoint, listener: &str, user: &str) -> String {
         let variable = self.unique_name(variable);
         let url = self.url_at(listener, url, user);
         self.steps.vias.push(format!("{variable}={url}"));
@@ -278,13 +278,13 @@ impl ConfigDraft {
     }
 
     /// Rewrites the job's `url` so that it leads to the listener at this `HOST:PORT`.
-    pub fn url_at(&self, listener: &str, url: &Endpoint, user: &str) -> String {
+    pub(crate) fn url_at(&self, listener: &str, url: &Endpoint, user: &str) -> String {
         url.for_listener(listener, user, self.tls.is_some())
     }
 
     /// Adds a secret file beside the configuration, and returns its path. Files of an earlier run are not
     /// overwritten.
-    pub fn add_secret(&mut self, name: &str, secret: &str) -> io::Result<String> {
+    pub(crate) fn add_secret(&mut self, name: &str, secret: &str) -> io::Result<String> {
         if secret.trim_ascii() != secret {
             return Err(io::Error::other(
                 "the gate's files can't hold a password with a space at one end; change it",
@@ -300,7 +300,7 @@ impl ConfigDraft {
     }
 
     /// The content of a secret file that this draft has added.
-    pub fn secret_in(&self, path: &str) -> Option<String> {
+    pub(crate) fn secret_in(&self, path: &str) -> Option<String> {
         let found = self.secrets.iter().find(|(own, _)| own == path);
         found.map(|(_, secret)| secret.clone())
     }
@@ -316,7 +316,7 @@ impl ConfigDraft {
     }
 
     /// The `store.path` of a new file.
-    pub fn marks_folder(&self) -> String {
+    pub(crate) fn marks_folder(&self) -> String {
         match self.options.is_for_unit {
             true => UNIT_MARKS.into(),
             false => format!("{}.marks", self.stem),
@@ -324,7 +324,7 @@ impl ConfigDraft {
     }
 
     /// The text of a new file.
-    pub fn configuration(&self) -> String {
+    pub(crate) fn configuration(&self) -> String {
         let store = yaml! { kind: "file", path: self.marks_folder(), id: self.marks_id.clone() };
         let whole = yaml! {
             store: store.commented("the highest tokens: never delete or restore it"),

@@ -18,20 +18,20 @@ use crate::endpoint::{Endpoint, UrlProtocol};
 pub(crate) struct DraftResources {
     new: Vec<NewResource>,
     /// Whether `init` got URLs of several HTTP servers. A folder at one of them may be any folder at another.
-    pub has_several_http_servers: bool,
+    pub(crate) has_several_http_servers: bool,
 }
 
 /// The data that a new rule fences.
 pub(crate) struct RuleTarget<'t> {
-    pub url: &'t Endpoint,
+    pub(crate) url: &'t Endpoint,
     /// The server's own id. Servers with different ids have different data. The configuration doesn't store it.
-    pub server_id: Option<&'t str>,
-    pub is_s3: bool,
+    pub(crate) server_id: Option<&'t str>,
+    pub(crate) is_s3: bool,
     /// Whether the data can be reached only at this path. No other path at this address leads to the data, and neither
     /// does another URL that was given to `init`.
-    pub is_separate: bool,
+    pub(crate) is_separate: bool,
     /// The existing listeners that may lead to the same server.
-    pub existing_listeners: &'t [ExistingListener],
+    pub(crate) existing_listeners: &'t [ExistingListener],
 }
 
 struct NewResource {
@@ -48,7 +48,7 @@ struct StoreFamily {
 
 impl ConfigDraft {
     /// Returns a resource of the job that may cover the target's data. If there is none, adds one with this name.
-    pub fn choose_resource(&mut self, name: String, target: &RuleTarget<'_>) -> String {
+    pub(crate) fn choose_resource(&mut self, name: String, target: &RuleTarget<'_>) -> String {
         let known = self.resource_in_file(target);
         let known = known.or_else(|| self.resources.related(target).next().map(str::to_owned));
         let resource = known.unwrap_or_else(|| self.resources.add(name, target));
@@ -135,7 +135,7 @@ impl DraftResources {
 
 impl<'t> RuleTarget<'t> {
     /// A target that is a whole server, for which the existing file has no rule of this job.
-    pub fn server(url: &'t Endpoint, server_id: Option<&'t str>) -> RuleTarget<'t> {
+    pub(crate) fn server(url: &'t Endpoint, server_id: Option<&'t str>) -> RuleTarget<'t> {
         RuleTarget {
             url,
             server_id,

@@ -10,7 +10,7 @@ use super::{ConfigDraft, Yaml, shell_quote, yaml};
 impl ConfigDraft {
     /// The configuration keys that give a database's rule its resource and its token. The client sends both values in
     /// fields of the kind `source`, and the names of these fields begin with `prefix`.
-    pub fn database_fence(&self, resource: &str, source: &'static str, prefix: &str) -> Yaml {
+    pub(crate) fn database_fence(&self, resource: &str, source: &'static str, prefix: &str) -> Yaml {
         let from_client = |word| yaml! {}.with(source, format!("{prefix}{word}"));
         if self.options.guards.is_empty() {
             return yaml! { resource: resource, token: from_client("token") };
@@ -26,7 +26,12 @@ impl ConfigDraft {
 
     /// Adds the commands that install the guards through this listener. `client` returns a command that runs the
     /// SQL on its standard input at a host and a port.
-    pub fn install_guards(&mut self, product: &str, listener: &str, client: impl Fn(&str, &str) -> String) {
+    pub(crate) fn install_guards(
+        &mut self,
+        product: &str,
+        listener: &str,
+        client: impl Fn(&str, &str) -> String,
+    ) {
         let (host, port) = listener.rsplit_once(':').expect("a listener has a port");
         let client = client(host.trim_matches(['[', ']']), port);
         for (table, pattern) in &self.options.guards {

@@ -14,38 +14,38 @@ use super::ConfigDraft;
 #[derive(Default)]
 pub(crate) struct NextSteps {
     /// A description of each store.
-    pub found: Vec<String>,
+    pub(crate) found: Vec<String>,
     /// The features that the job loses behind the gate, and other facts that the user must know.
     notes: Vec<String>,
     /// The risks that remain after the last step.
     risks: Vec<String>,
     /// The values for `--via` of `hold`, each as `NAME=URL`: a variable for the job, and the URL of its listener.
-    pub vias: Vec<String>,
+    pub(crate) vias: Vec<String>,
     /// Set if the job must sign requests for the store's own host name. It then uses `hold`'s local port as its
     /// proxy.
-    pub proxy: Option<ProxySetup>,
+    pub(crate) proxy: Option<ProxySetup>,
     /// The values for `--store` of `verify`.
-    pub stores: Vec<String>,
+    pub(crate) stores: Vec<String>,
     pub(super) lock_down: Vec<String>,
     /// With `init --guard`: the commands that install the triggers.
     pub(super) guards: Vec<String>,
-    pub lock: Option<LockSuggestion>,
+    pub(crate) lock: Option<LockSuggestion>,
     /// Whether the lock-down closes a whole server to the job.
-    pub closes_server: bool,
+    pub(crate) closes_server: bool,
     /// Whether `verify` needs `--anonymous`.
-    pub is_anonymous: bool,
+    pub(crate) is_anonymous: bool,
     /// The stores for which `init` has found no password and no keys.
-    pub without_password: Vec<String>,
+    pub(crate) without_password: Vec<String>,
     /// Whether the job uses TLS to any of its stores.
-    pub has_tls: bool,
+    pub(crate) has_tls: bool,
 }
 
 pub(crate) struct ProxySetup {
     /// The job's environment variables, each as `NAME=VALUE`.
-    pub variables: Vec<String>,
+    pub(crate) variables: Vec<String>,
     /// The store's `HOST:PORT`, as the job names it.
-    pub store: String,
-    pub gate: String,
+    pub(crate) store: String,
+    pub(crate) gate: String,
 }
 
 /// The action that the user must take so that a gate uses the written configuration.
@@ -60,20 +60,20 @@ pub(crate) enum StartAction {
 
 /// A database for the job's lock, beside one of its stores: its URL, and the instructions that create it.
 pub(crate) struct LockSuggestion {
-    pub url: String,
-    pub preparation: String,
+    pub(crate) url: String,
+    pub(crate) preparation: String,
 }
 
 impl NextSteps {
-    pub fn add_note(&mut self, note: impl Into<String>) {
+    pub(crate) fn add_note(&mut self, note: impl Into<String>) {
         add_once(&mut self.notes, note.into());
     }
 
-    pub fn add_risk(&mut self, risk: impl Into<String>) {
+    pub(crate) fn add_risk(&mut self, risk: impl Into<String>) {
         add_once(&mut self.risks, risk.into());
     }
 
-    pub fn add_lock_down(&mut self, step: String) {
+    pub(crate) fn add_lock_down(&mut self, step: String) {
         add_once(&mut self.lock_down, step);
     }
 }
@@ -86,12 +86,12 @@ fn add_once(lines: &mut Vec<String>, line: String) {
 
 impl ConfigDraft {
     /// Adds the risk that remains if the gate checks the job's login for a store.
-    pub fn add_login_risk(&mut self) {
+    pub(crate) fn add_login_risk(&mut self) {
         self.steps
             .add_risk("A login that you revoke at a store can raise marks until you remove it at the gate.");
     }
 
-    pub fn add_no_login_risk(&mut self, store: &str, why: &str) {
+    pub(crate) fn add_no_login_risk(&mut self, store: &str, why: &str) {
         self.steps.add_risk(format!(
             "{store}: each program on {} can raise marks. The gate checks no login, because {why}.",
             self.hosts()
@@ -99,7 +99,7 @@ impl ConfigDraft {
     }
 
     /// The whole text. `is_default_path` says that `output` is the default path, which a command finds without `-c`.
-    pub fn next_steps(&self, output: &Path, is_default_path: bool, start: &StartAction) -> String {
+    pub(crate) fn next_steps(&self, output: &Path, is_default_path: bool, start: &StartAction) -> String {
         let steps = &self.steps;
         let file = shell_quote(&output.to_string_lossy());
         let mut lines = Vec::from_iter(steps.found.iter().map(|found| format!("Found {found}.")));

@@ -15,12 +15,12 @@ pub(crate) const UNIT_LOG: &str = "/var/log/fencegate/fencegate.log";
 impl ConfigDraft {
     /// Whether `init` writes a job's file. It writes none for a job that the configuration has already, because
     /// that job has further stores. With `--guard` there is no job.
-    pub fn has_job_file(&self) -> bool {
+    pub(crate) fn has_job_file(&self) -> bool {
         self.options.is_for_unit && self.options.guards.is_empty() && !self.is_known_job
     }
 
     /// The name of the job's file without its extension. No lock name can make it look like a path or an option.
-    pub fn job_stem(&self) -> String {
+    pub(crate) fn job_stem(&self) -> String {
         let name = self.lock_name().replace(['/', ':'], "-");
         match name.trim_start_matches(['-', '.']) {
             "" => "job".into(),
@@ -28,12 +28,12 @@ impl ConfigDraft {
         }
     }
 
-    pub fn job_file_name(&self) -> String {
+    pub(crate) fn job_file_name(&self) -> String {
         self.job_stem() + ".yaml"
     }
 
     /// The text of the job's file. Only the user knows the job's schedule, so the keys for a timer are comments.
-    pub fn job_file(&self) -> String {
+    pub(crate) fn job_file(&self) -> String {
         let value = |text: &str| Yaml::from(text).to_flow_text();
         let lock = match &self.steps.lock {
             Some(lock) => value(&lock.url),

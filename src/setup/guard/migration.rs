@@ -13,7 +13,7 @@ pub(crate) struct GuardMigration {
 }
 
 impl GuardMigration {
-    pub fn installing(product: SqlProduct, guard: &TableGuard) -> GuardMigration {
+    pub(crate) fn installing(product: SqlProduct, guard: &TableGuard) -> GuardMigration {
         GuardMigration {
             product,
             forward: product.install(guard),
@@ -21,11 +21,11 @@ impl GuardMigration {
         }
     }
 
-    pub fn reverse(&mut self) {
+    pub(crate) fn reverse(&mut self) {
         std::mem::swap(&mut self.forward, &mut self.backward);
     }
 
-    pub fn sql(&self) -> String {
+    pub(crate) fn sql(&self) -> String {
         let ended = |statement: &String| match self.product != SqlProduct::Postgres && statement.contains(';')
         {
             true => format!("DELIMITER //\n{statement}//\nDELIMITER ;\n"),
@@ -39,7 +39,7 @@ impl GuardMigration {
 
     /// The migration for Django. `after` names the app and the migration that it depends on. Django sends each
     /// statement of a list unchanged.
-    pub fn django(&self, after: Option<(&str, &str)>) -> String {
+    pub(crate) fn django(&self, after: Option<(&str, &str)>) -> String {
         let dependencies = match after {
             Some((app, name)) => format!(
                 "[({}, {})]",
@@ -95,7 +95,7 @@ class Migration(migrations.Migration):
         )
     }
 
-    pub fn alembic(&self, after: Option<&str>) -> String {
+    pub(crate) fn alembic(&self, after: Option<&str>) -> String {
         let lists = self.python_lists();
         let down_revision = after.map_or("None  # Name the last revision.".into(), python_string_literal);
         let revision = fingerprint(&format!("{down_revision}{lists}"));

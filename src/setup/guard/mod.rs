@@ -22,14 +22,14 @@ use crate::base::{hex, percent};
 
 /// The guard of one table.
 pub(crate) struct TableGuard {
-    pub table: TableName,
-    pub policy: GuardPolicy,
+    pub(crate) table: TableName,
+    pub(crate) policy: GuardPolicy,
 }
 
 /// The rule that a guard enforces: which lock a change of a row needs.
 pub(crate) struct GuardPolicy {
-    pub pattern: RowPattern,
-    pub covers_inserts: bool,
+    pub(crate) pattern: RowPattern,
+    pub(crate) covers_inserts: bool,
 }
 
 /// A version of the triggers' code. Only the newest is installed, but `verify` accepts all of them.
@@ -44,8 +44,8 @@ enum TriggerVersion {
 /// The argument of `--guard`: `TABLE` or `TABLE=PATTERN`.
 #[derive(Clone)]
 pub(crate) struct NamedGuard {
-    pub table: TableName,
-    pub pattern: Option<RowPattern>,
+    pub(crate) table: TableName,
+    pub(crate) pattern: Option<RowPattern>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -15,21 +15,21 @@ use crate::setup::stores::step::LockDownStep;
 
 /// The servers of one store, each as `HOST:PORT`.
 pub(super) struct Firewall {
-    pub servers: Vec<String>,
+    pub(crate) servers: Vec<String>,
     /// The Sentinels of a Redis. They must still reach the servers, and the servers must still reach each other.
-    pub sentinels: Vec<String>,
+    pub(crate) sentinels: Vec<String>,
 }
 
 impl Firewall {
     /// The firewall for all hosts of this URL.
-    pub fn of(url: &Endpoint) -> Firewall {
+    pub(crate) fn of(url: &Endpoint) -> Firewall {
         Firewall {
             servers: url.for_each_host().iter().map(Endpoint::address).collect(),
             sentinels: Vec::new(),
         }
     }
 
-    pub async fn step(&self, url: &Endpoint, options: &LockDownOptions) -> io::Result<LockDownStep> {
+    pub(crate) async fn step(&self, url: &Endpoint, options: &LockDownOptions) -> io::Result<LockDownStep> {
         Ok(LockDownStep::from(match options.direction {
             LockDownDirection::Close => self.close(&options.gate_addresses_for(url, None).await?).await?,
             LockDownDirection::Open => self.open(),
@@ -37,7 +37,7 @@ impl Firewall {
     }
 
     /// The instructions that close the store to all but a gate on this host.
-    pub async fn close_from_here(&self, url: &Endpoint) -> io::Result<String> {
+    pub(crate) async fn close_from_here(&self, url: &Endpoint) -> io::Result<String> {
         self.close(&[source_address_for_store(url).await?.into()]).await
     }
 

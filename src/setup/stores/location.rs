@@ -21,15 +21,15 @@ use crate::setup::draft::existing::{ExistingListener, ExistingRule};
 use crate::setup::draft::{ConfigDraft, RuleTarget, TrialRead, Yaml, yaml};
 
 pub(super) struct HttpLocation<'u> {
-    pub url: &'u Endpoint,
+    pub(crate) url: &'u Endpoint,
     /// The decoded path, without slashes at its ends.
-    pub path: String,
+    pub(crate) path: String,
     /// The response to a read without a login.
-    pub anonymous: Response<Bytes>,
-    pub login: HttpStoreLogin,
-    pub is_dav: bool,
+    pub(crate) anonymous: Response<Bytes>,
+    pub(crate) login: HttpStoreLogin,
+    pub(crate) is_dav: bool,
     /// Whether no other path leads to this data, as in [`RuleTarget::is_separate`].
-    pub is_separate: bool,
+    pub(crate) is_separate: bool,
     /// The existing listeners that may lead to the same server.
     existing_listeners: Vec<ExistingListener>,
 }

@@ -17,11 +17,11 @@ pub(crate) struct LockDownOptions {
     /// The absolute path of the configuration.
     pub(super) file: String,
     pub(super) existing: ExistingConfig,
-    pub direction: LockDownDirection,
+    pub(crate) direction: LockDownDirection,
     /// The addresses of all gates. An empty list means that the gate runs on this host.
-    pub gates: Vec<IpNet>,
+    pub(crate) gates: Vec<IpNet>,
     /// The alias under which MinIO's client `mc` knows the store.
-    pub alias: String,
+    pub(crate) alias: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -171,14 +171,14 @@ pub(super) trait ScratchObject {
 /// The results of the same read, made directly and through the gate. Each is a short text without secrets.
 pub(super) struct TrialResponses {
     /// One result for each server that may have answered the read through the gate.
-    pub direct: Vec<String>,
-    pub through: String,
+    pub(crate) direct: Vec<String>,
+    pub(crate) through: String,
 }
 
 pub(super) struct StoreProfile {
-    pub data: DataModel,
+    pub(crate) data: DataModel,
     /// Whether a probe may connect without logging in. MySQL blocks a host that does so too often.
-    pub tolerates_bare_connection: bool,
+    pub(crate) tolerates_bare_connection: bool,
 }
 
 /// The kind of data in a store, which decides what the gate's rules match.
@@ -208,11 +208,11 @@ pub(super) enum FirstWrite {
 #[derive(Clone, Copy)]
 pub(super) struct AnonymousClient<'s> {
     /// The account that the client tries at a database.
-    pub user: &'s str,
+    pub(crate) user: &'s str,
     /// The encoded path or the key that the client reads, or the database that it logs in to.
-    pub name: &'s str,
+    pub(crate) name: &'s str,
     /// The `Host` field for HTTP. `None` means the host of the URL.
-    pub host: Option<&'s str>,
+    pub(crate) host: Option<&'s str>,
 }
 
 /// Whether an [`AnonymousClient`] was let in. An error means that this is unknown.

@@ -9,8 +9,8 @@ use crate::setup::draft::shell_quote;
 #[derive(PartialEq)]
 pub(crate) struct LockDownStep {
     /// The instructions for the user. If there is a script, they include the indented command line that runs it.
-    pub text: String,
-    pub script: Option<String>,
+    pub(crate) text: String,
+    pub(crate) script: Option<String>,
 }
 
 impl From<String> for LockDownStep {

@@ -32,13 +32,13 @@ pub(crate) enum VerifyArgsError {
 
 /// The arguments of `verify` beyond the options that it shares with `hold`.
 pub(crate) struct TargetSearch<'s> {
-    pub stores: &'s [String],
-    pub prefix: &'s str,
-    pub guards: &'s [NamedGuard],
+    pub(crate) stores: &'s [String],
+    pub(crate) prefix: &'s str,
+    pub(crate) guards: &'s [NamedGuard],
     /// A text that identifies the locks and their services. It has no passwords.
-    pub locks: &'s str,
+    pub(crate) locks: &'s str,
     /// `--accept-claims`: the user accepts that requests which only the gate judges replace real writes.
-    pub accepts_claims: bool,
+    pub(crate) accepts_claims: bool,
 }
 
 /// A gate that the arguments name.

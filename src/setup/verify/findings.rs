@@ -22,15 +22,15 @@ pub(crate) enum VerifyCheck {
 
 /// The results for one target.
 pub(crate) struct TargetFindings<'p> {
-    pub target: &'p VerifyTarget,
-    pub outcomes: BTreeMap<VerifyCheck, CheckOutcome>,
+    pub(crate) target: &'p VerifyTarget,
+    pub(crate) outcomes: BTreeMap<VerifyCheck, CheckOutcome>,
     /// Whether a gate has shown that a server of `--store` is its upstream.
     pub(super) is_upstream_confirmed: bool,
     /// The temporary file, key or table that `verify` has written, if it could not be removed.
-    pub leftover: Option<String>,
+    pub(crate) leftover: Option<String>,
     /// Whether *claims* have replaced the writes: requests that the gate judges like writes, but doesn't forward. That
     /// happens if the rule fences one exact path, or if the store accepts no temporary file.
-    pub is_by_claims: bool,
+    pub(crate) is_by_claims: bool,
 }
 
 #[derive(Clone, Copy)]

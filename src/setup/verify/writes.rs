@@ -23,7 +23,7 @@ pub(super) struct WriteChecks<'w> {
 }
 
 impl<'w> WriteChecks<'w> {
-    pub fn new(target: &'w VerifyTarget, [old, new]: &'w [HolderTokens; 2]) -> WriteChecks<'w> {
+    pub(crate) fn new(target: &'w VerifyTarget, [old, new]: &'w [HolderTokens; 2]) -> WriteChecks<'w> {
         WriteChecks {
             target,
             old,
@@ -36,7 +36,7 @@ impl<'w> WriteChecks<'w> {
 
     /// Runs the checks, and removes the scratch object. If this is cancelled, the object stays until
     /// [`WriteChecks::clean_up`].
-    pub async fn check(&mut self, findings: &mut TargetFindings<'_>) {
+    pub(crate) async fn check(&mut self, findings: &mut TargetFindings<'_>) {
         findings.record(VerifyCheck::LateWrite, self.late_write().await);
         findings.is_by_claims = self.is_by_claims;
         if findings.has_passed(VerifyCheck::LateWrite) {
@@ -53,14 +53,14 @@ impl<'w> WriteChecks<'w> {
         self.clean_up().await;
     }
 
-    pub async fn clean_up(&mut self) {
+    pub(crate) async fn clean_up(&mut self) {
         if self.may_exist {
             self.may_exist = with_step_timeout(self.scratch.remove(self.new)).await.is_err();
         }
     }
 
     /// A description of the scratch object, unless the object is known to be gone.
-    pub fn leftover(&self) -> Option<String> {
+    pub(crate) fn leftover(&self) -> Option<String> {
         self.target.object.clone().filter(|_| self.may_exist)
     }
 

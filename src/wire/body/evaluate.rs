@@ -19,7 +19,7 @@ use super::{form, json, xml};
 pub(crate) const VALUES_MAX: usize = 10_000;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum BodyValue<'a> {
+pub enum BodyValue<'a> {
     /// A string of JSON, the trimmed text of an XML element, an attribute, or a field of a form.
     Text(Cow<'a, str>),
     /// A number of JSON, exactly as it is written.

@@ -30,21 +30,23 @@ use httparse::Header;
 use memchr::memmem;
 
 use self::charset::{Charset, CharsetLabel};
+#[allow(unused_imports, reason = "only messages and tests name the limits")]
+pub use self::evaluate::BodyValue;
 use self::evaluate::SelectorEvaluator;
 #[allow(unused_imports, reason = "only messages and tests name the limits")]
-pub(crate) use self::evaluate::{BodyValue, VALUES_MAX};
+pub(crate) use self::evaluate::VALUES_MAX;
 use self::field_name::FormFieldName;
 use self::headers::{ContentType, MediaKind};
 use self::selector::SelectorStep;
-pub(crate) use self::selector::{BodyFormat, BodySelector};
+pub use self::selector::{BodyFormat, BodySelector};
 use self::tree::BodyTree;
 #[allow(unused_imports, reason = "only messages and tests name the limits")]
-pub(crate) use self::tree::DEPTH_MAX;
-pub(crate) use self::unreadable::UnreadableBodyError;
+pub use self::tree::DEPTH_MAX;
+pub use self::unreadable::UnreadableBodyError;
 
 /// The body of a request. It is decoded and parsed when that is first needed.
 #[derive(Debug)]
-pub(crate) struct LazyBody<'a> {
+pub struct LazyBody<'a> {
     bytes: &'a [u8],
     fields: &'a [Header<'a>],
     bytes_max: usize,
@@ -65,7 +67,7 @@ struct ParsedBody {
 
 impl<'a> LazyBody<'a> {
     /// `fields` are the header fields of the request. `bytes_max` bounds the size after gzip.
-    pub(crate) fn new(bytes: &'a [u8], fields: &'a [Header<'a>], bytes_max: usize) -> LazyBody<'a> {
+    pub fn new(bytes: &'a [u8], fields: &'a [Header<'a>], bytes_max: usize) -> LazyBody<'a> {
         LazyBody {
             bytes,
             fields,
@@ -97,7 +99,7 @@ impl<'a> LazyBody<'a> {
     }
 
     /// Checks that the body is valid in this format. An empty body is valid in every format, and has no values.
-    pub(crate) fn read_as(&self, format: BodyFormat) -> Result<(), UnreadableBodyError> {
+    pub fn read_as(&self, format: BodyFormat) -> Result<(), UnreadableBodyError> {
         let content = self.content().map_err(UnreadableBodyError::clone)?;
         if content.is_empty() {
             return Ok(());
@@ -120,7 +122,7 @@ impl<'a> LazyBody<'a> {
     ///
     /// # Errors
     /// Stores could find different values, or there are more than [`VALUES_MAX`].
-    pub(crate) fn select(&self, selector: &BodySelector) -> Result<Vec<BodyValue<'_>>, UnreadableBodyError> {
+    pub fn select(&self, selector: &BodySelector) -> Result<Vec<BodyValue<'_>>, UnreadableBodyError> {
         let Ok(content @ [_, ..]) = self.content() else {
             return Ok(Vec::new());
         };
@@ -176,7 +178,7 @@ impl<'a> LazyBody<'a> {
 
 impl BodySelector {
     /// The values of a form's selector in the query of a URL.
-    pub(crate) fn in_query<'q>(
+    pub fn in_query<'q>(
         &self,
         query: &'q str,
         plus_is_space: bool,

@@ -16,7 +16,7 @@ pub struct BodySelector {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum BodyFormat {
+pub enum BodyFormat {
     Json,
     Xml,
     Form,
@@ -25,7 +25,7 @@ pub(crate) enum BodyFormat {
 /// What is wrong with a selector, and how to write it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct InvalidSelectorError(&'static str);
+pub struct InvalidSelectorError(&'static str);
 
 /// Leads from a node of the tree to other nodes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -51,7 +51,7 @@ pub(super) enum SelectorStep {
 }
 
 impl BodySelector {
-    pub(crate) fn parse(format: BodyFormat, text: &str) -> Result<BodySelector, InvalidSelectorError> {
+    pub fn parse(format: BodyFormat, text: &str) -> Result<BodySelector, InvalidSelectorError> {
         let steps = match format {
             BodyFormat::Json => json_steps(text),
             BodyFormat::Xml => xml_steps(text),

@@ -10,7 +10,7 @@ use super::charset::Charset;
 use super::unreadable::UnreadableBodyError;
 
 /// How deep lists, objects or elements may be nested.
-pub(crate) const DEPTH_MAX: usize = 128;
+pub const DEPTH_MAX: usize = 128;
 
 /// The node whose children are the JSON documents, the root element of XML, or the fields of a form.
 pub(super) const ROOT: BodyNodeId = 0;

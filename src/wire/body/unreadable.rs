@@ -6,7 +6,7 @@ use std::fmt::Display;
 /// A body, or a selected value in it, that can't be read or that stores could read in different ways.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{text}")]
-pub(crate) struct UnreadableBodyError {
+pub struct UnreadableBodyError {
     text: Box<str>,
     is_too_large: bool,
 }

@@ -139,7 +139,7 @@ impl BodyReader {
 
     /// The payload that is still to come; `None` if the framing doesn't tell.
     #[must_use]
-    pub fn remaining(&self) -> Option<u64> {
+    pub(crate) fn remaining(&self) -> Option<u64> {
         match self.state {
             BodyReaderState::Payload {
                 left,
@@ -152,7 +152,7 @@ impl BodyReader {
 
     /// How many of the next bytes are certain to be payload, without any framing between them.
     #[must_use]
-    pub fn payload_ahead(&self) -> usize {
+    pub(crate) fn payload_ahead(&self) -> usize {
         match self.state {
             BodyReaderState::Payload { left, .. } => usize::try_from(left).unwrap_or(usize::MAX),
             _ => 0,
@@ -161,7 +161,7 @@ impl BodyReader {
 
     /// Records that the caller has consumed `len` bytes of [`BodyReader::payload_ahead`] without passing them to
     /// the reader.
-    pub fn pass(&mut self, len: usize) {
+    pub(crate) fn pass(&mut self, len: usize) {
         if let BodyReaderState::Payload { left, in_chunk } = self.state {
             self.state = match (left - len as u64, in_chunk) {
                 (0, true) => BodyReaderState::PayloadCr,
@@ -309,7 +309,7 @@ impl BodyReader {
 ///
 /// # Errors
 /// [`BodyFramingError`] for a malformed field, and for a field that is not allowed in trailers.
-pub fn check_trailers(section: &[u8]) -> Result<(), BodyFramingError> {
+pub(crate) fn check_trailers(section: &[u8]) -> Result<(), BodyFramingError> {
     let mut room = [httparse::EMPTY_HEADER; TRAILERS_MAX];
     let fields = match httparse::parse_headers(section, &mut room) {
         Ok(httparse::Status::Complete((length, fields))) if length == section.len() => fields,

@@ -16,24 +16,24 @@ const CONNECTION_OPTIONS_MAX: usize = 32;
 /// The result of one pass over the header fields of a message.
 #[derive(Debug, Default)]
 pub(super) struct HopFields<'b> {
-    pub host: Option<&'b str>,
-    pub length: Option<u64>,
-    pub chunked: bool,
-    pub close: bool,
-    pub keep_alive: bool,
-    pub expect_continue: bool,
+    pub(crate) host: Option<&'b str>,
+    pub(crate) length: Option<u64>,
+    pub(crate) chunked: bool,
+    pub(crate) close: bool,
+    pub(crate) keep_alive: bool,
+    pub(crate) expect_continue: bool,
     /// `Upgrade` names a protocol other than `h2c` and TLS.
-    pub wants_upgrade: bool,
-    pub has_forwarded_proto: bool,
+    pub(crate) wants_upgrade: bool,
+    pub(crate) has_forwarded_proto: bool,
     /// NTLM or Negotiate: the connection as a whole is authenticated.
-    pub connection_auth: bool,
+    pub(crate) connection_auth: bool,
     /// The field names that are listed in `Connection`.
-    pub named: SmallVec<&'b str, 4>,
+    pub(crate) named: SmallVec<&'b str, 4>,
     /// The indexes of the fields that are not forwarded, in ascending order.
-    pub dropped: SmallVec<u16, 8>,
+    pub(crate) dropped: SmallVec<u16, 8>,
     /// `Content-Length` had whitespace other than one space before its value. The gate drops that line, and writes
     /// the field again in standard form.
-    pub restates_length: bool,
+    pub(crate) restates_length: bool,
 }
 
 /// Whether the fields belong to a request or to a response.
@@ -261,11 +261,11 @@ impl<'b> HopFields<'b> {
     }
 
     /// Whether Connection names this field.
-    pub fn names(&self, field: &str) -> bool {
+    pub(crate) fn names(&self, field: &str) -> bool {
         self.named.iter().any(|name| name.eq_ignore_ascii_case(field))
     }
 
-    pub fn framing(&self) -> Option<BodyFraming> {
+    pub(crate) fn framing(&self) -> Option<BodyFraming> {
         match self.chunked {
             true => Some(BodyFraming::Chunked),
             false => self.length.map(BodyFraming::Length),
@@ -273,7 +273,7 @@ impl<'b> HopFields<'b> {
     }
 
     /// Whether the peer keeps its connection after this message.
-    pub fn stays_open(&self, version: HttpVersion) -> bool {
+    pub(crate) fn stays_open(&self, version: HttpVersion) -> bool {
         !self.close && (version == HttpVersion::V11 || self.keep_alive)
     }
 }

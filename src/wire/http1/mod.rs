@@ -22,13 +22,15 @@ mod tests;
 mod violation;
 mod write;
 
-pub use body::{BodyFramingError, BodyPiece, BodyReader, check_trailers, trailer_fields};
+pub(crate) use body::check_trailers;
+pub use body::{BodyFramingError, BodyPiece, BodyReader, trailer_fields};
 pub use head::{HeaderStorage, find_head_end};
 pub use httparse::Header;
 pub(crate) use repair::repair_response_head;
 pub(crate) use request::parse_request_with;
 pub use request::{RequestHead, parse_request};
-pub use response::{ResponseError, ResponseHead, parse_response};
+pub(crate) use response::ResponseError;
+pub use response::{ResponseHead, parse_response};
 pub(crate) use violation::ViolationPolicy;
 pub use write::{
     ForwardedFields, ResponseOptions, write_chunk, write_last_chunk, write_request_head, write_response_head,
@@ -59,7 +61,7 @@ pub enum BodyFraming {
 impl BodyFraming {
     /// Whether the message has no payload.
     #[must_use]
-    pub fn is_empty(self) -> bool {
+    pub(crate) fn is_empty(self) -> bool {
         matches!(self, BodyFraming::None | BodyFraming::Length(0))
     }
 }
@@ -71,5 +73,5 @@ pub struct HeadError {
     /// The status of the response: 400, 417, 431, 501 or 505.
     pub status: u16,
     /// What is wrong, for the response's detail.
-    pub detail: &'static str,
+    pub(crate) detail: &'static str,
 }

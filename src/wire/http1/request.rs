@@ -42,7 +42,7 @@ pub struct RequestHead<'h, 'b> {
 impl RequestHead<'_, '_> {
     /// Whether a `Connection` field names this field, which makes it hop-by-hop.
     #[must_use]
-    pub fn connection_names(&self, field: &str) -> bool {
+    pub(crate) fn connection_names(&self, field: &str) -> bool {
         self.hop_fields.names(field)
     }
 }

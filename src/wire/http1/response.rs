@@ -17,13 +17,13 @@ pub struct ResponseHead<'h, 'b> {
     /// The reason phrase, possibly empty.
     pub reason: &'b [u8],
     /// All fields in their order, also those that are not forwarded.
-    pub fields: &'h [Header<'b>],
+    pub(crate) fields: &'h [Header<'b>],
     /// How the body ends, given the request's method.
     pub framing: BodyFraming,
     /// The backend keeps its connection after this response.
     pub keep_alive: bool,
     /// The backend authenticates the connection as a whole (NTLM, Negotiate).
-    pub connection_auth: bool,
+    pub(crate) connection_auth: bool,
     /// Whether the write was fenced. The gate adds this field for a client that has named the holder of its lock.
     pub(crate) fencing: Option<FencingStatus>,
     /// Whether the rules counted the request as a read or a write. The gate adds this field if the method suggests
@@ -41,7 +41,7 @@ impl ResponseHead<'_, '_> {
     }
 
     /// Removes all fields of this name from the response that the client gets.
-    pub fn drop_fields(&mut self, name: &str) {
+    pub(crate) fn drop_fields(&mut self, name: &str) {
         let named = (0u16..)
             .zip(self.fields)
             .filter(|(_, field)| field.name.eq_ignore_ascii_case(name));
@@ -51,7 +51,7 @@ impl ResponseHead<'_, '_> {
     }
 
     /// The fields that the client gets, in their order.
-    pub fn kept_fields(&self) -> impl Iterator<Item = (&str, &[u8])> {
+    pub(crate) fn kept_fields(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let fields = self.fields.iter().enumerate();
         fields
             .filter(|(at, _)| {
@@ -84,7 +84,7 @@ impl ResponseHead<'_, '_> {
 /// A response that can't be used: the state of its connection is unknown, and the response counts as lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the store's answer is malformed: {0}")]
-pub struct ResponseError(pub &'static str);
+pub struct ResponseError(pub(crate) &'static str);
 
 /// Reads the head of a response to a request with `method`: `head` is what
 /// [`find_head_end`](super::find_head_end) delimited.

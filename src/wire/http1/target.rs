@@ -6,9 +6,9 @@
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct RequestTarget<'b> {
     /// Path and query as they came, or `*`.
-    pub origin: &'b str,
+    pub(crate) origin: &'b str,
     /// The authority of a target that is a whole URL, with the default port of its scheme.
-    pub authority: Option<(&'b str, &'static str)>,
+    pub(crate) authority: Option<(&'b str, &'static str)>,
 }
 
 /// Takes a request target apart.

@@ -17,16 +17,16 @@ use self::version_2::SigV2Url;
 
 /// The head of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LoginRequestHead<'a> {
-    pub(crate) method: &'a str,
+pub struct LoginRequestHead<'a> {
+    pub method: &'a str,
     /// The path and the query.
-    pub(crate) target: &'a str,
-    pub(crate) fields: &'a [Header<'a>],
-    pub(crate) has_body: bool,
+    pub target: &'a str,
+    pub fields: &'a [Header<'a>],
+    pub has_body: bool,
 }
 
 /// The credentials of a request. The type has no `Debug`, because that would show the secret.
-pub(crate) enum HttpLogin<'a> {
+pub enum HttpLogin<'a> {
     Password {
         user: &'a [u8],
         password: &'a [u8],
@@ -40,7 +40,7 @@ pub(crate) enum HttpLogin<'a> {
 
 /// Why a request's login is invalid, whatever the client's secret is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum HttpLoginError {
+pub enum HttpLoginError {
     Missing,
     /// The text says what is wrong, or how to correct it.
     Malformed(&'static str),
@@ -55,7 +55,7 @@ impl<'a> HttpLogin<'a> {
     /// Parses the login of a request. The text that a signature covers is built in `buffer`, which the requests of a
     /// connection reuse.
     #[inline]
-    pub(crate) fn read(
+    pub fn read(
         request: LoginRequestHead<'a>,
         buffer: &'a mut Vec<u8>,
     ) -> Result<HttpLogin<'a>, HttpLoginError> {

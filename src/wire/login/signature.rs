@@ -15,7 +15,7 @@ use super::canonical::{self, BODY_HASH};
 use super::{ALGORITHM, HttpLoginError, INCOMPLETE, LoginRequestHead, UNSUPPORTED_SIGNATURE};
 
 /// A client's signature, and the text that it must be computed from.
-pub(crate) struct SigV4Signature<'a> {
+pub struct SigV4Signature<'a> {
     /// `ACCESS_KEY/DAY/REGION/SERVICE/aws4_request`
     credential: Cow<'a, str>,
     /// The offset of `DAY` in `credential`.
@@ -32,7 +32,7 @@ pub(crate) struct SigV4Signature<'a> {
 }
 
 /// A key that is derived from a secret for one day, region and service. Deriving it costs more than a check.
-pub(crate) struct SigV4Key {
+pub struct SigV4Key {
     scope: Box<str>,
     key: hmac::Key,
 }
@@ -120,7 +120,7 @@ impl<'a> SigV4Signature<'a> {
     }
 
     /// Checks that the signature is valid at `now`, in seconds since 1970.
-    pub(crate) fn check_time(&self, now: i64) -> Result<(), HttpLoginError> {
+    pub fn check_time(&self, now: i64) -> Result<(), HttpLoginError> {
         let age = now - self.signed_at;
         match self.lifetime {
             _ if age < -SKEW_SECONDS_MAX => Err(HttpLoginError::Skewed),
@@ -131,7 +131,7 @@ impl<'a> SigV4Signature<'a> {
     }
 
     /// Derives the signing key from a client's secret, for the day, region and service of this signature.
-    pub(crate) fn derive_key(&self, secret: &str) -> SigV4Key {
+    pub fn derive_key(&self, secret: &str) -> SigV4Key {
         let first = hmac::Key::new(HMAC_SHA256, format!("AWS4{secret}").as_bytes());
         let next = |key, part: &str| hmac::Key::new(HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
         SigV4Key {
@@ -141,7 +141,7 @@ impl<'a> SigV4Signature<'a> {
     }
 
     /// Whether this key has made the signature. The comparison takes constant time.
-    pub(crate) fn is_made_with(&self, key: &SigV4Key) -> bool {
+    pub fn is_made_with(&self, key: &SigV4Key) -> bool {
         if *key.scope != *self.scope() {
             return false;
         }

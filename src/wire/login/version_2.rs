@@ -12,7 +12,7 @@ use super::canonical::{drops_signed_field, has_amz_prefix};
 use super::{HttpLoginError, INCOMPLETE, LoginRequestHead};
 
 /// The signature in a presigned URL, and the text that it must be computed from.
-pub(crate) struct SigV2Url<'a> {
+pub struct SigV2Url<'a> {
     pub(crate) access_key: Cow<'a, str>,
     signed_text: &'a [u8],
     /// The signature itself: an HMAC-SHA1 of `signed_text`.
@@ -50,7 +50,7 @@ impl<'a> SigV2Url<'a> {
         }
     }
 
-    pub(crate) fn is_made_with(&self, secret: &str) -> bool {
+    pub fn is_made_with(&self, secret: &str) -> bool {
         let key = hmac::Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
         hmac::verify(&key, self.signed_text, &self.tag).is_ok()
     }

@@ -34,7 +34,7 @@ impl MysqlBatches {
     /// Whether the gate has to wait for the rest of the command that begins with `piece`. Other commands can join this
     /// one in a batch only if the gate has seen the whole command.
     #[inline]
-    pub fn needs_more(&self, piece: &[u8], conversation: &MysqlConversation) -> bool {
+    pub(crate) fn needs_more(&self, piece: &[u8], conversation: &MysqlConversation) -> bool {
         self.client_pipelines
             && conversation.in_transaction()
             && batchable_len(piece).is_some_and(|len| piece.len() < len)
@@ -42,7 +42,7 @@ impl MysqlBatches {
 
     /// Records that the command which begins with `piece` goes to an idle server.
     #[inline]
-    pub fn record_sent(
+    pub(crate) fn record_sent(
         &mut self,
         piece: &[u8],
         statements: &mut MysqlStatements,
@@ -65,13 +65,13 @@ impl MysqlBatches {
     }
 
     /// Ends the batch, so that the next command has to wait for all responses.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.is_open = false;
     }
 
     /// Decides about a command that the client has sent before the previous response ([`ClientInput::Early`]). If the
     /// command may join the batch, it is returned as one piece, to be forwarded at once.
-    pub fn next(
+    pub(crate) fn next(
         &mut self,
         bytes: &[u8],
         statements: &mut MysqlStatements,

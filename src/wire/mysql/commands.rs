@@ -58,7 +58,7 @@ struct ExecuteParameters<'a> {
 
 impl MysqlCommands {
     /// For the session that this login begins.
-    pub fn new(login: &LoginPacket) -> Self {
+    pub(crate) fn new(login: &LoginPacket) -> Self {
         Self {
             has_attributes: login.has_query_attributes(),
             ..Self::default()
@@ -71,7 +71,7 @@ impl MysqlCommands {
     ///
     /// # Errors
     /// The gate can't tell what the command sets.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         statements: &mut MysqlStatements,
         piece: &[u8],
@@ -120,7 +120,7 @@ impl MysqlCommands {
     }
 
     /// Records that the command which begins with `piece` goes to the server. `message` is what it does.
-    pub fn record_sent(&mut self, piece: &[u8], message: &MessageSteps) {
+    pub(crate) fn record_sent(&mut self, piece: &[u8], message: &MessageSteps) {
         let payload = &piece[HEADER..];
         match (payload[0], self.statement_id(payload)) {
             (COM_RESET_CONNECTION, _) => self.prepared.clear(),
@@ -140,7 +140,7 @@ impl MysqlCommands {
 
     /// Replaces the *markers* in the command that begins with `piece` by spaces. A marker is a few words that a client
     /// adds to the statement that sets its token, so that the statement fails if it bypasses the gate.
-    pub fn remove_markers(
+    pub(crate) fn remove_markers(
         statements: &mut MysqlStatements,
         piece: &mut [u8],
         conversation: &MysqlConversation,
@@ -158,7 +158,7 @@ impl MysqlCommands {
 
     /// The statement of the command that begins with `piece`, shortened for the text of a refusal. `None` if the
     /// statement is not known.
-    pub fn outline(
+    pub(crate) fn outline(
         &self,
         statements: &mut MysqlStatements,
         piece: &[u8],
@@ -180,7 +180,7 @@ impl MysqlCommands {
 
     /// Records that the gate itself answers the command which begins with `piece`. Returns a command that brings
     /// the server into the state that the client expects.
-    pub fn record_refused(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn record_refused(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
         let payload = &piece[HEADER..];
         self.preparing = None;
         let id = self
@@ -193,7 +193,7 @@ impl MysqlCommands {
 
     /// If `piece` begins an execution whose parameter types the server never got, returns a copy of the piece with the
     /// types inserted.
-    pub fn with_missing_types(&self, piece: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn with_missing_types(&self, piece: &[u8]) -> Option<Vec<u8>> {
         let payload = &piece[HEADER..];
         let (len, _) = header(piece)?;
         let id = self
@@ -222,7 +222,7 @@ impl MysqlCommands {
     }
 
     /// Records the id of the statement that the last command has prepared. The server must be idle.
-    pub fn confirm(&mut self, conversation: &MysqlConversation) {
+    pub(crate) fn confirm(&mut self, conversation: &MysqlConversation) {
         let Some(steps) = self.preparing.take() else {
             return;
         };
@@ -246,7 +246,7 @@ impl MysqlCommands {
 
     /// Which parameters of a `COM_STMT_EXECUTE` are null, and the values of the others. This leaves out their types,
     /// which a client sends only once on each connection.
-    pub fn values<'a>(&self, payload: &'a [u8], parameters: usize) -> Option<[&'a [u8]; 2]> {
+    pub(crate) fn values<'a>(&self, payload: &'a [u8], parameters: usize) -> Option<[&'a [u8]; 2]> {
         let execution = self.split_execution(payload, parameters)?;
         Some([execution.nulls, execution.values])
     }

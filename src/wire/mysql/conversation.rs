@@ -125,7 +125,7 @@ impl MysqlConversation {
 
     /// For a session whose client waits for the packet with this number, as the response to its login.
     #[must_use]
-    pub fn logging_in(sequence: u8) -> Self {
+    pub(crate) fn logging_in(sequence: u8) -> Self {
         Self {
             expected: ExpectedPacket::Result,
             sequence,

@@ -91,7 +91,7 @@ pub struct LoginPacket {
 
 /// The part of the first login that stays valid for the whole session.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct SessionCapabilities {
+pub struct SessionCapabilities {
     capabilities: u32,
     /// The largest packet, the character set, and MariaDB's capabilities.
     fixed: [u8; TLS_REQUEST_LEN - 4],
@@ -102,7 +102,7 @@ pub(crate) struct SessionCapabilities {
 impl LoginPacket {
     /// Whether this payload asks for TLS. The login then follows inside TLS.
     #[must_use]
-    pub fn asks_for_tls(payload: &[u8]) -> bool {
+    pub(crate) fn asks_for_tls(payload: &[u8]) -> bool {
         payload.len() == TLS_REQUEST_LEN
             && PayloadReader(payload)
                 .number(4)
@@ -154,7 +154,7 @@ impl LoginPacket {
         self.terms.parse_change(payload)
     }
 
-    pub(crate) fn terms(&self) -> &SessionCapabilities {
+    pub fn terms(&self) -> &SessionCapabilities {
         &self.terms
     }
 
@@ -214,7 +214,7 @@ impl LoginPacket {
     }
 
     /// Sets the database, if the client has named none.
-    pub fn set_default_database(&mut self, name: &[u8]) {
+    pub(crate) fn set_default_database(&mut self, name: &[u8]) {
         if self.database.is_empty() && !name.is_empty() {
             self.terms.capabilities |= WITH_DATABASE;
             self.database = name.into();
@@ -247,13 +247,13 @@ impl LoginPacket {
 
     /// Whether the server sends an EOF packet after the columns of a result.
     #[must_use]
-    pub fn has_eof_packets(&self) -> bool {
+    pub(crate) fn has_eof_packets(&self) -> bool {
         self.terms.has_eof_packets()
     }
 
     /// The payload that asks the server for TLS before this login.
     #[must_use]
-    pub fn tls_request(&self) -> Vec<u8> {
+    pub(crate) fn tls_request(&self) -> Vec<u8> {
         self.start(true)
     }
 
@@ -314,7 +314,7 @@ impl SessionCapabilities {
     }
 
     /// See [`LoginPacket::query`].
-    pub(crate) fn query(&self, sql: &str) -> Vec<u8> {
+    pub fn query(&self, sql: &str) -> Vec<u8> {
         let no_parameters: &[u8] = if self.has_query_attributes() { &[0, 1] } else { &[] };
         [&[super::COM_QUERY], no_parameters, sql.as_bytes()].concat()
     }

@@ -10,7 +10,7 @@ use crate::wire::sql::{ClientEncoding, LexemePrefix, StringSyntax, is_in_word, i
 
 /// The kind of a lexeme. Its text is in [`MysqlLexer::text`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum MysqlLexeme {
+pub(crate) enum MysqlLexeme {
     /// A keyword, a number, or a name without quotes.
     Word,
     /// A string, or a name in quotes.
@@ -22,15 +22,15 @@ pub enum MysqlLexeme {
 
 /// The state between two bytes of one text.
 #[derive(Clone, Debug, Default)]
-pub struct MysqlLexer {
+pub(crate) struct MysqlLexer {
     /// The last lexeme, without its quotes.
-    pub text: LexemePrefix,
+    pub(crate) text: LexemePrefix,
     /// How the next bytes are read.
-    pub syntax: StringSyntax,
+    pub(crate) syntax: StringSyntax,
     /// `sql_mode` has `ANSI_QUOTES`: double quotes hold a name, which has no escapes.
-    pub has_ansi_quotes: bool,
+    pub(crate) has_ansi_quotes: bool,
     /// The last lexeme has an escape that its text doesn't show exactly.
-    pub is_inexact: bool,
+    pub(crate) is_inexact: bool,
     state: MysqlLexerState,
     is_variable: bool,
     /// The next byte is the second one of a two-byte character.
@@ -64,7 +64,7 @@ enum MysqlLexerState {
 
 impl MysqlLexer {
     /// Begins another text.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.state = MysqlLexerState::Between;
         self.is_in_pair = false;
         self.is_conditional = false;
@@ -72,7 +72,7 @@ impl MysqlLexer {
 
     /// Consumes bytes up to the end of the next lexeme. `None` if they end before it.
     #[inline]
-    pub fn next(&mut self, bytes: &mut &[u8]) -> Option<MysqlLexeme> {
+    pub(crate) fn next(&mut self, bytes: &mut &[u8]) -> Option<MysqlLexeme> {
         loop {
             if let (MysqlLexerState::Quoted(quote), ClientEncoding::Ascii) =
                 (self.state, self.syntax.encoding)

@@ -29,31 +29,31 @@ pub(super) use self::steps::{NON_SESSION_TARGETS, lexer};
 use super::MalformedError;
 
 /// The size of a packet's header, which has the payload's length and the sequence number.
-pub const HEADER: usize = 4;
+pub(crate) const HEADER: usize = 4;
 /// A packet with a payload of this length is continued by the next packet.
 pub const PAYLOAD_MAX: usize = 0xFF_FFFF;
 /// The longest payload of a login. Servers take 64 KiB of connection attributes.
-pub const LOGIN_MAX: usize = 128 * 1024;
+pub(crate) const LOGIN_MAX: usize = 128 * 1024;
 
 /// The first byte of a response that reports success.
-pub const OK: u8 = 0x00;
+pub(crate) const OK: u8 = 0x00;
 /// The first byte of an error.
-pub const ERR: u8 = 0xFF;
+pub(crate) const ERR: u8 = 0xFF;
 /// The first byte of the packet that ends the rows of a result.
 pub(crate) const EOF: u8 = 0xFE;
 /// The command that does nothing.
 pub(crate) const COM_PING: u8 = 0x0E;
 /// The command that changes the default database.
-pub const COM_INIT_DB: u8 = 0x02;
+pub(crate) const COM_INIT_DB: u8 = 0x02;
 /// The command with a text of SQL.
-pub const COM_QUERY: u8 = 0x03;
+pub(crate) const COM_QUERY: u8 = 0x03;
 /// The command that logs in again.
-pub const COM_CHANGE_USER: u8 = 0x11;
+pub(crate) const COM_CHANGE_USER: u8 = 0x11;
 
 /// The length of the payload and the sequence number of the packet at the start of `bytes`.
 #[inline]
 #[must_use]
-pub fn header(bytes: &[u8]) -> Option<(usize, u8)> {
+pub(crate) fn header(bytes: &[u8]) -> Option<(usize, u8)> {
     let &[low, middle, high, sequence] = bytes.first_chunk()?;
     Some((u32::from_le_bytes([low, middle, high, 0]) as usize, sequence))
 }
@@ -66,7 +66,7 @@ pub fn packet(sequence: u8, payload: &[u8]) -> Vec<u8> {
 
 /// The gate's error: number 1644 with SQLSTATE 45000, as from a `SIGNAL`.
 #[must_use]
-pub fn error(sequence: u8, text: &str) -> Vec<u8> {
+pub(crate) fn error(sequence: u8, text: &str) -> Vec<u8> {
     // Clients have room for 512 bytes.
     long_error(sequence, &text[..text.floor_char_boundary(500)])
 }

@@ -7,7 +7,7 @@ use crate::wire::sql::{ClientEncoding, ReservedNames, StringSyntax, contains};
 
 /// The state between two pieces of one text.
 #[derive(Clone, Debug, Default)]
-pub struct MysqlScanner {
+pub(crate) struct MysqlScanner {
     lexer: MysqlLexer,
     statement: MysqlScanState,
     /// The text is a string in another statement.
@@ -58,23 +58,23 @@ enum VariableRole {
 
 impl MysqlScanner {
     /// The syntax of the session. Statements change it.
-    pub fn syntax(&mut self) -> &mut StringSyntax {
+    pub(crate) fn syntax(&mut self) -> &mut StringSyntax {
         &mut self.lexer.syntax
     }
 
     /// Whether double quotes hold a name.
-    pub fn has_ansi_quotes(&mut self) -> &mut bool {
+    pub(crate) fn has_ansi_quotes(&mut self) -> &mut bool {
         &mut self.lexer.has_ansi_quotes
     }
 
     /// Begins another text.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.lexer.restart();
         self.statement = MysqlScanState::default();
     }
 
     /// Reads the next piece of the text, up to the first reserved name that it sets. Returns that name.
-    pub fn read(&mut self, mut piece: &[u8], names: &ReservedNames) -> Option<Vec<u8>> {
+    pub(crate) fn read(&mut self, mut piece: &[u8], names: &ReservedNames) -> Option<Vec<u8>> {
         while let Some(lexeme) = self.lexer.next(&mut piece) {
             if let Some(name) = self.take(lexeme, names) {
                 return Some(name);
@@ -84,7 +84,7 @@ impl MysqlScanner {
     }
 
     /// Ends the text. Returns the reserved name that its last lexemes set, if any.
-    pub fn finish(&mut self, names: &ReservedNames) -> Option<Vec<u8>> {
+    pub(crate) fn finish(&mut self, names: &ReservedNames) -> Option<Vec<u8>> {
         self.read(b"\n;", names)
     }
 

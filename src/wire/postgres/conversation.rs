@@ -79,7 +79,7 @@ impl PostgresConversation {
 
     /// For a session that the gate can't read. It counts as working until the server has closed the connection.
     #[must_use]
-    pub fn encrypted() -> Self {
+    pub(crate) fn encrypted() -> Self {
         Self {
             kind: PostgresSessionKind::Encrypted,
             ..Self::default()
@@ -88,7 +88,7 @@ impl PostgresConversation {
 
     /// The status for a ReadyForQuery.
     #[must_use]
-    pub fn status(&self) -> u8 {
+    pub(crate) fn status(&self) -> u8 {
         self.transaction.unwrap_or(b'I')
     }
 

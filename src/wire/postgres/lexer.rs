@@ -11,7 +11,7 @@ use crate::wire::sql::{ClientEncoding, KEPT_MAX, LexemePrefix, StringSyntax, is_
 
 /// The kind of a lexeme. Its text is in [`PostgresLexer::text`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PostgresLexeme {
+pub(crate) enum PostgresLexeme {
     /// A keyword, or a name without quotes.
     Word,
     /// A name in double quotes.
@@ -25,11 +25,11 @@ pub enum PostgresLexeme {
 
 /// The state between two bytes of one text.
 #[derive(Clone, Debug, Default)]
-pub struct PostgresLexer {
+pub(crate) struct PostgresLexer {
     /// The last lexeme, without its quotes. Its escapes are not resolved.
-    pub text: LexemePrefix,
+    pub(crate) text: LexemePrefix,
     /// The escapes that the last string or name can have.
-    pub escapes: StringEscapes,
+    pub(crate) escapes: StringEscapes,
     syntax: StringSyntax,
     state: PostgresLexerState,
     /// The next byte is the second one of a two-byte character.
@@ -39,7 +39,7 @@ pub struct PostgresLexer {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum StringEscapes {
+pub(crate) enum StringEscapes {
     #[default]
     None,
     /// As in `E'\n'`.
@@ -90,7 +90,7 @@ enum LexerTransition {
 
 impl PostgresLexer {
     /// Begins another text.
-    pub fn restart(&mut self, syntax: StringSyntax) {
+    pub(crate) fn restart(&mut self, syntax: StringSyntax) {
         self.syntax = syntax;
         self.state = PostgresLexerState::Between;
         self.is_in_pair = false;
@@ -101,7 +101,7 @@ impl PostgresLexer {
     /// # Errors
     /// The end of a string can't be found with bounded memory.
     #[inline]
-    pub fn next(&mut self, bytes: &mut &[u8]) -> Result<Option<PostgresLexeme>, MalformedError> {
+    pub(crate) fn next(&mut self, bytes: &mut &[u8]) -> Result<Option<PostgresLexeme>, MalformedError> {
         loop {
             self.take_run(bytes);
             let Some((&byte, rest)) = bytes.split_first() else {
@@ -123,7 +123,7 @@ impl PostgresLexer {
     }
 
     /// The text of the last lexeme, with the escapes resolved. Unicode escapes begin with a backslash.
-    pub fn value(&self) -> Cow<'_, [u8]> {
+    pub(crate) fn value(&self) -> Cow<'_, [u8]> {
         let text = self.text.bytes();
         match self.escapes {
             StringEscapes::Backslash if text.contains(&b'\\') => resolve_backslashes(text).into(),
@@ -327,7 +327,7 @@ fn resolve_backslashes(mut text: &[u8]) -> Vec<u8> {
 }
 
 /// Resolves the escapes of `U&'…'` and `U&"…"`.
-pub fn resolve_unicode(mut text: &[u8], escape: u8) -> Vec<u8> {
+pub(crate) fn resolve_unicode(mut text: &[u8], escape: u8) -> Vec<u8> {
     let mut value = Vec::new();
     while let Some(&byte) = text.split_off_first() {
         match text.split_first() {

@@ -66,7 +66,7 @@ impl PostgresMessages {
     ///
     /// # Errors
     /// The gate can't tell what the message sets.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         piece: &[u8],
         conversation: &PostgresConversation,
@@ -114,7 +114,7 @@ impl PostgresMessages {
     }
 
     /// Records that the message which begins with `piece` goes to the server. `message` is what it does.
-    pub fn record_sent(&mut self, piece: &[u8], message: &MessageSteps) {
+    pub(crate) fn record_sent(&mut self, piece: &[u8], message: &MessageSteps) {
         let kind = piece[0];
         let mut body = &piece[HEADER..];
         let closes = kind == b'C' && body.split_off_first() == Some(&b'S');
@@ -150,7 +150,7 @@ impl PostgresMessages {
 
     /// Replaces the *markers* in the message that begins with `piece` by spaces. A marker is a few words that a client
     /// adds to the statement that sets its token, so that the statement fails if it bypasses the gate.
-    pub fn remove_markers(
+    pub(crate) fn remove_markers(
         piece: &mut [u8],
         conversation: &PostgresConversation,
         known: (&ReservedNames, &HarmlessStatements),
@@ -164,7 +164,7 @@ impl PostgresMessages {
 
     /// The statement of the message that begins with `piece`, shortened for the text of a refusal. `None` if the
     /// statement is not known.
-    pub fn outline(
+    pub(crate) fn outline(
         &self,
         piece: &[u8],
         conversation: &PostgresConversation,
@@ -181,13 +181,13 @@ impl PostgresMessages {
     }
 
     /// Whether the server has to answer before another Parse can be remembered.
-    pub fn is_full(&mut self, conversation: &PostgresConversation) -> bool {
+    pub(crate) fn is_full(&mut self, conversation: &PostgresConversation) -> bool {
         self.confirm(conversation);
         self.unconfirmed.len() >= UNCONFIRMED_MAX
     }
 
     /// Whether the session has no prepared statement, no portal and no unfinished text.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.prepared.is_empty()
             && self.unconfirmed.is_empty()
             && self.texts.is_empty()
@@ -196,12 +196,12 @@ impl PostgresMessages {
     }
 
     /// Records that the gate has ended the transaction, which closes all portals.
-    pub fn forget_portal(&mut self) {
+    pub(crate) fn forget_portal(&mut self) {
         self.portal = None;
     }
 
     /// Records the outcome of each Parse in `unconfirmed` that the server has answered.
-    pub fn confirm(&mut self, conversation: &PostgresConversation) {
+    pub(crate) fn confirm(&mut self, conversation: &PostgresConversation) {
         let succeeded = (conversation.parse_complete_count() - self.parsed) as usize;
         let is_idle = conversation.activity() == ServerActivity::Idle;
         let answered = if is_idle { usize::MAX } else { succeeded };

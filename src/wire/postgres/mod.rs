@@ -15,16 +15,19 @@ pub(crate) use self::command::{BoundValues, FrontendMessage};
 pub use self::conversation::PostgresConversation;
 pub(crate) use self::messages::PostgresMessages;
 pub(crate) use self::pipeline::PostgresPipeline;
-pub use self::scanner::{AssignedValue, AssignmentKind, SettingAssignment};
-pub use self::startup::{FirstPacket, SSL_REQUEST, StartupMessage, first_packet_len};
-pub use self::statements::{MessageEffect, PostgresScanResult, PostgresStatements};
+pub use self::scanner::AssignedValue;
+pub(crate) use self::scanner::{AssignmentKind, SettingAssignment};
+pub use self::startup::{FirstPacket, StartupMessage};
+pub(crate) use self::startup::{SSL_REQUEST, first_packet_len};
+pub(crate) use self::statements::MessageEffect;
+pub use self::statements::PostgresStatements;
 pub(super) use self::steps::lexer;
 pub(crate) use self::steps::parse_harmless;
 use super::MalformedError;
 use crate::base::Reason;
 
 /// The size of a message's header, which has its type and its length.
-pub const HEADER: usize = 5;
+pub(crate) const HEADER: usize = 5;
 
 /// The type of the message at the start of `bytes`, and its length with the header. `None` if the header has
 /// not come whole.
@@ -32,7 +35,7 @@ pub const HEADER: usize = 5;
 /// # Errors
 /// No message can have this length.
 #[inline]
-pub fn header(bytes: &[u8]) -> Result<Option<(u8, usize)>, MalformedError> {
+pub(crate) fn header(bytes: &[u8]) -> Result<Option<(u8, usize)>, MalformedError> {
     let Some(&[kind, len @ ..]) = bytes.first_chunk::<HEADER>() else {
         return Ok(None);
     };
@@ -55,7 +58,7 @@ pub(crate) fn is_async_message(response: &[u8]) -> bool {
 
 /// The error with which the gate ends a session.
 #[must_use]
-pub fn fatal(reason: Reason, text: &str) -> Vec<u8> {
+pub(crate) fn fatal(reason: Reason, text: &str) -> Vec<u8> {
     error_of("FATAL", reason, text)
 }
 

@@ -56,7 +56,7 @@ impl PostgresPipeline {
     /// Whether the message that begins with `piece` has to be held back: it may commit, and the server has not
     /// answered the earlier messages.
     #[inline]
-    pub fn must_hold_back(&self, piece: &[u8], conversation: &PostgresConversation) -> bool {
+    pub(crate) fn must_hold_back(&self, piece: &[u8], conversation: &PostgresConversation) -> bool {
         let Some((batches, executes)) = conversation.unanswered().filter(|_| !conversation.is_sending())
         else {
             return false;
@@ -74,7 +74,7 @@ impl PostgresPipeline {
     /// Records a piece that goes to the server. Call this before the conversation records it. The first piece of a
     /// message must contain the message's names.
     #[inline]
-    pub fn record_sent(&mut self, piece: &[u8], conversation: &PostgresConversation) {
+    pub(crate) fn record_sent(&mut self, piece: &[u8], conversation: &PostgresConversation) {
         if conversation.is_sending() {
             return;
         }

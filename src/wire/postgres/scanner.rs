@@ -18,7 +18,7 @@ pub struct SettingAssignment {
     /// The new value.
     pub value: AssignedValue,
     /// How the statement assigns it.
-    pub way: AssignmentKind,
+    pub(crate) way: AssignmentKind,
 }
 
 /// The value of a [`SettingAssignment`].
@@ -36,7 +36,7 @@ pub enum AssignedValue {
 /// How a statement assigns a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub enum AssignmentKind {
+pub(crate) enum AssignmentKind {
     /// `SET` or `RESET`, with nothing but other `SET` and `RESET` statements before it in its message.
     Leading,
     /// `SET` or `RESET` further on in its message.
@@ -51,7 +51,7 @@ pub enum AssignmentKind {
 
 /// Something that a statement does, and that the gate has to know to follow the session's settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ScanFinding {
+pub(crate) enum ScanFinding {
     Assigns(SettingAssignment),
     /// It sets a setting whose name can come from a parameter. Each such parameter has a bit: bit 0 stands for `$1`.
     TakesName(u64),
@@ -67,9 +67,9 @@ pub enum ScanFinding {
 
 /// The state between two pieces of one text.
 #[derive(Clone, Debug, Default)]
-pub struct PostgresScanner {
+pub(crate) struct PostgresScanner {
     /// The text has a statement that is not an assignment to a reserved name.
-    pub has_other_statements: bool,
+    pub(crate) has_other_statements: bool,
     /// It has a statement that is neither `SET` nor `RESET`.
     has_work: bool,
     lexer: PostgresLexer,
@@ -131,7 +131,7 @@ struct StoredLexeme {
 
 impl PostgresScanner {
     /// Begins another text.
-    pub fn restart(&mut self, syntax: StringSyntax) {
+    pub(crate) fn restart(&mut self, syntax: StringSyntax) {
         self.lexer.restart(syntax);
         self.has_other_statements = false;
         self.has_work = false;
@@ -139,7 +139,7 @@ impl PostgresScanner {
     }
 
     /// Reads the next piece of the text. A statement's findings come at its end.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         mut piece: &[u8],
         names: &ReservedNames,
@@ -155,7 +155,7 @@ impl PostgresScanner {
     }
 
     /// Ends the text. If it ends inside a string or a comment, the server runs nothing of it.
-    pub fn finish(
+    pub(crate) fn finish(
         &mut self,
         names: &ReservedNames,
         found: &mut Vec<ScanFinding>,
@@ -164,7 +164,7 @@ impl PostgresScanner {
     }
 
     /// Whether a statement has begun and not ended.
-    pub fn is_in_statement(&self) -> bool {
+    pub(crate) fn is_in_statement(&self) -> bool {
         self.statement.verb.is_some()
     }
 
@@ -447,7 +447,7 @@ fn parameter_bit(digits: &[u8]) -> u64 {
 }
 
 /// A finding if this setting changes how the server reads strings.
-pub fn syntax_change(name: &[u8]) -> Option<ScanFinding> {
+pub(crate) fn syntax_change(name: &[u8]) -> Option<ScanFinding> {
     let mut settings = [&b"standard_conforming_strings"[..], b"client_encoding"].into_iter();
     settings
         .any(|setting| setting.eq_ignore_ascii_case(name))

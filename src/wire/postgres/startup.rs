@@ -26,13 +26,13 @@ pub struct StartupMessage {
 }
 
 /// The packet that asks for TLS.
-pub const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
+pub(crate) const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
 /// The length of a first packet that begins with these four bytes.
 ///
 /// # Errors
 /// The server would not take a packet of this length.
-pub fn first_packet_len(start: &[u8]) -> Result<usize, MalformedError> {
+pub(crate) fn first_packet_len(start: &[u8]) -> Result<usize, MalformedError> {
     match start.first_chunk().map(|len| u32::from_be_bytes(*len)) {
         Some(len @ 8..=10_004) => Ok(len as usize),
         _ => Err(UNKNOWN_PROTOCOL),
@@ -58,7 +58,7 @@ impl FirstPacket {
 
     /// The packet that cancels the statement of a session. `key` is the body of its BackendKeyData.
     #[must_use]
-    pub fn cancel(key: &[u8]) -> Vec<u8> {
+    pub(crate) fn cancel(key: &[u8]) -> Vec<u8> {
         with_length(&[&[4, 210, 22, 46], key].concat())
     }
 }

@@ -37,13 +37,13 @@ pub struct PostgresScanResult {
     /// The values that it assigns to reserved names, in order.
     pub assignments: Vec<SettingAssignment>,
     /// What else it does.
-    pub effect: MessageEffect,
+    pub(crate) effect: MessageEffect,
 }
 
 /// What a message can do beside its assignments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
-pub enum MessageEffect {
+pub(crate) enum MessageEffect {
     /// It may run any statement.
     #[default]
     Any,

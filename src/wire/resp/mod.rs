@@ -13,12 +13,13 @@ mod tests;
 mod value;
 mod write;
 
-pub use self::reply::{ReplyParser, ReplySummary, short_reply};
-pub use self::request::{
-    BULK_BYTES_MAX, CommandParser, CommandStatus, PartialCommand, PassProgress, WORDS_MAX,
-};
+pub use self::reply::ReplyParser;
+pub(crate) use self::reply::{ReplySummary, short_reply};
+pub(crate) use self::request::{BULK_BYTES_MAX, WORDS_MAX};
+pub use self::request::{CommandParser, CommandStatus};
 pub use self::value::RespValue;
-pub use self::write::{write_command, write_error};
+pub use self::write::write_command;
+pub(crate) use self::write::write_error;
 
 /// The bytes are not RESP, or exceed a limit. The texts are those of Redis, where Redis has one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

@@ -126,7 +126,7 @@ impl ReplyParser {
 
     /// Whether the parser is between two replies: no byte of the next reply has arrived.
     #[must_use]
-    pub fn is_between(&self) -> bool {
+    pub(crate) fn is_between(&self) -> bool {
         self.open.is_empty() && self.state == ReplyParserState::Type && self.out_of_band_depths.is_empty()
     }
 
@@ -256,7 +256,7 @@ impl ReplyParser {
 /// and is one line or one bulk string. All other replies, and malformed ones, need a [`ReplyParser`].
 #[inline]
 #[must_use]
-pub fn short_reply(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn short_reply(bytes: &[u8]) -> Option<usize> {
     match bytes.first()? {
         b'+' if bytes.starts_with(b"+OK\r\n") => Some(5),
         b'+' | b'-' => {
@@ -290,7 +290,7 @@ impl ReplySummary {
 
     /// Whether it is an error.
     #[must_use]
-    pub fn is_error(&self) -> bool {
+    pub(crate) fn is_error(&self) -> bool {
         matches!(self.kind(), b'-' | b'!')
     }
 
@@ -312,13 +312,13 @@ impl ReplySummary {
 
     /// Whether the server has sent it without a command.
     #[must_use]
-    pub fn is_push(&self) -> bool {
+    pub(crate) fn is_push(&self) -> bool {
         self.kind() == b'>'
     }
 
     /// Whether it starts with these bytes.
     #[must_use]
-    pub fn starts_with(&self, bytes: &[u8]) -> bool {
+    pub(crate) fn starts_with(&self, bytes: &[u8]) -> bool {
         self.head.starts_with(bytes)
     }
 
@@ -330,7 +330,7 @@ impl ReplySummary {
 
     /// The first element of an array or a push, if that is a short text.
     #[must_use]
-    pub fn word(&self) -> Option<&[u8]> {
+    pub(crate) fn word(&self) -> Option<&[u8]> {
         let mut lines = self.head.split(|byte| *byte == b'\n');
         let array = lines.next()?;
         let text = lines.next()?;

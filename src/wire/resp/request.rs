@@ -10,9 +10,9 @@ use std::ops::Range;
 use super::{RespError, inline, number, number_line, number_line_fast};
 
 /// Words that a command may have. This is the limit that Redis had for most of its life.
-pub const WORDS_MAX: usize = 1024 * 1024;
+pub(crate) const WORDS_MAX: usize = 1024 * 1024;
 /// Bytes that a word may have. This is the default of Redis.
-pub const BULK_BYTES_MAX: u64 = 512 * 1024 * 1024;
+pub(crate) const BULK_BYTES_MAX: u64 = 512 * 1024 * 1024;
 /// Bytes that a command typed as a line may have. This is the limit of Redis.
 const INLINE_BYTES_MAX: usize = 64 * 1024;
 
@@ -61,9 +61,9 @@ pub enum CommandStatus {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PartialCommand {
     /// How many words it has.
-    pub count: usize,
+    pub(crate) count: usize,
     /// How many of them have arrived.
-    pub come: usize,
+    pub(crate) come: usize,
 }
 
 /// What [`CommandParser::pass`] has found.
@@ -214,7 +214,7 @@ impl CommandParser {
 
     /// One of [`CommandParser::words`].
     #[must_use]
-    pub fn word<'b>(&'b self, buf: &'b [u8], index: usize) -> Option<&'b [u8]> {
+    pub(crate) fn word<'b>(&'b self, buf: &'b [u8], index: usize) -> Option<&'b [u8]> {
         let text = if self.is_line() {
             &self.inline_text[..]
         } else {
@@ -235,7 +235,7 @@ impl CommandParser {
 
     /// Whether the command that was read last is an inline command. The backend gets such a command as an array.
     #[must_use]
-    pub fn is_line(&self) -> bool {
+    pub(crate) fn is_line(&self) -> bool {
         // After an array, `at` is always past the array's first line. An inline command resets it to 0.
         self.at == 0
     }
@@ -255,7 +255,7 @@ impl CommandParser {
 
     /// Whether a command is being followed by [`CommandParser::pass`].
     #[must_use]
-    pub fn is_passing(&self) -> bool {
+    pub(crate) fn is_passing(&self) -> bool {
         matches!(self.state, CommandParserState::Streaming { .. })
     }
 

@@ -32,7 +32,7 @@ impl RespValue {
 
     /// The elements of a list; none for any other value.
     #[must_use]
-    pub fn list(&self) -> &[RespValue] {
+    pub(crate) fn list(&self) -> &[RespValue] {
         match self {
             RespValue::List(elements) => elements,
             _ => &[],
@@ -41,7 +41,7 @@ impl RespValue {
 
     /// The text, if this is one.
     #[must_use]
-    pub fn text(&self) -> Option<&[u8]> {
+    pub(crate) fn text(&self) -> Option<&[u8]> {
         match self {
             RespValue::Text(text) => Some(text),
             _ => None,
@@ -67,7 +67,7 @@ impl RespValue {
 
     /// The integer, if this is one.
     #[must_use]
-    pub fn integer(&self) -> Option<i64> {
+    pub(crate) fn integer(&self) -> Option<i64> {
         match self {
             RespValue::Integer(value) => Some(*value),
             _ => None,
@@ -76,7 +76,7 @@ impl RespValue {
 
     /// The value of a key, if this is a map that has the key.
     #[must_use]
-    pub fn get(&self, key: &[u8]) -> Option<&RespValue> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&RespValue> {
         let (pairs, _) = self.list().as_chunks();
         pairs
             .iter()

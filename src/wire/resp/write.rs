@@ -13,7 +13,7 @@ pub fn write_command<'w>(out: &mut Vec<u8>, words: impl ExactSizeIterator<Item =
 }
 
 /// Appends an error. It must be one line, so line ends and other control characters in it become spaces.
-pub fn write_error(out: &mut Vec<u8>, text: &str) {
+pub(crate) fn write_error(out: &mut Vec<u8>, text: &str) {
     out.push(b'-');
     out.extend(
         text.bytes()

@@ -7,14 +7,16 @@ mod warnings;
 
 use std::net::Ipv4Addr;
 
-use fencegate::decide::rules::redis::{
+use fencegate::internals::decide::rules::redis::{
     CommandKey, ConnectionTokens, RedisRuleInput, RedisRules, RedisScratch,
 };
-use fencegate::decide::rules::verdict::Verdict;
-use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, HttpRules, RequestContent, RuleScratch};
-use fencegate::gate::GateConfig;
-use fencegate::protocols::{self, http, redis};
-use fencegate::wire::http1::Header;
+use fencegate::internals::decide::rules::verdict::Verdict;
+use fencegate::internals::decide::rules::{
+    ClientIdentity, HttpRuleInput, HttpRules, RequestContent, RuleScratch,
+};
+use fencegate::internals::gate::GateConfig;
+use fencegate::internals::protocols::{self, http, redis};
+use fencegate::internals::wire::http1::Header;
 
 /// The line of the first rule in a [`file`].
 const FIRST_RULE_LINE: usize = 9;

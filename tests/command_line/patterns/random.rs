@@ -1,7 +1,7 @@
 //! Random patterns against a slow reference that tries every way to cut a path or a key: what they take, what
 //! they capture, and whether `covers` and `may_meet` are sound.
 
-use fencegate::decide::rules::AnyRule;
+use fencegate::internals::decide::rules::AnyRule;
 
 use super::{file, http_rules, judge, parse, redis_rules, resource_of_key};
 use crate::harness::gate::dice::{Dice, rounds, seed};

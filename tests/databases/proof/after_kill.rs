@@ -1,6 +1,6 @@
 //! What new holders wait for after `kill -9`. A needless wait is longer than the test.
 
-use fencegate::protocols;
+use fencegate::internals::protocols;
 
 use super::{LATCH, lose_answer};
 use crate::databases::client::Protocol;

@@ -2,9 +2,9 @@
 //! The result must not depend on how the bytes are split, and the payload's end must wait for the body's end.
 //! A second, simple reading checks the payload, and the reader of HTTP's chunks checks the new chunks.
 
-use fencegate::wire::MalformedError;
-use fencegate::wire::aws_chunked::{AwsChunkedRewriter, TrailerChecksum};
-use fencegate::wire::http1::{BodyFraming, BodyPiece, BodyReader, trailer_fields};
+use fencegate::internals::wire::MalformedError;
+use fencegate::internals::wire::aws_chunked::{AwsChunkedRewriter, TrailerChecksum};
+use fencegate::internals::wire::http1::{BodyFraming, BodyPiece, BodyReader, trailer_fields};
 
 use super::{Draw, shown};
 

@@ -1,7 +1,7 @@
 //! Checks of a body, for requests and for responses: it reads the same in one piece and in several, a simple
 //! second reader finds the same payload, and the body that is written again ends at the right place.
 
-use fencegate::wire::http1::{
+use fencegate::internals::wire::http1::{
     BodyFraming, BodyFramingError, BodyPiece, BodyReader, trailer_fields, write_chunk, write_last_chunk,
 };
 

@@ -1,7 +1,7 @@
 //! Requests: any bytes, in any pieces, are read and written to the backend. An accepted request has only one
 //! meaning: the codec, the codec again on its own output, and a simple second reader agree about it.
 
-use fencegate::wire::http1::{
+use fencegate::internals::wire::http1::{
     BodyFraming, ForwardedFields, HeaderStorage, HttpVersion, RequestHead, find_head_end, parse_request,
     write_request_head,
 };

@@ -1,7 +1,7 @@
 //! Answers: any bytes, in any pieces, are read for several methods and written to clients of both versions. A
 //! client that knows only RFC 9112 reads the same response as the codec has written.
 
-use fencegate::wire::http1::{
+use fencegate::internals::wire::http1::{
     BodyFraming, HeaderStorage, HttpVersion, ResponseHead, ResponseOptions, find_head_end, parse_response,
     write_response_head,
 };

@@ -1,9 +1,9 @@
 //! Configurations: any text is accepted or refused, with the same result each time. Each problem and each
 //! warning points to a place inside the text. The effective configuration of an accepted text can be shown.
 
-use fencegate::config::ConfigProblem;
-use fencegate::protocols;
-use fencegate::server::admin::EffectiveConfig;
+use fencegate::internals::config::ConfigProblem;
+use fencegate::internals::protocols;
+use fencegate::internals::server::admin::EffectiveConfig;
 
 /// Larger texts take long and find nothing new.
 const BYTES_MAX: usize = 16 * 1024;

@@ -2,8 +2,8 @@
 
 use std::fmt::Debug;
 
-use fencegate::wire::MalformedError;
-use fencegate::wire::conversation::{ClientInput, SqlConversation};
+use fencegate::internals::wire::MalformedError;
+use fencegate::internals::wire::conversation::{ClientInput, SqlConversation};
 
 use super::Draw;
 

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use percent_encoding::percent_decode_str;
 
-use fencegate::wire::login::{HttpLogin, LoginRequestHead};
+use fencegate::internals::wire::login::{HttpLogin, LoginRequestHead};
 
 pub fn check(data: &[u8]) {
     static SIGNED: LazyLock<Vec<Meaning>> = LazyLock::new(|| {

@@ -2,11 +2,11 @@
 //! same. With a model of the server, the conversation is idle exactly when a response has come whole.
 //! The same name is found in a command wherever it is split.
 
-use fencegate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
-use fencegate::wire::mysql::{
+use fencegate::internals::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
+use fencegate::internals::wire::mysql::{
     LoginPacket, MysqlConversation, MysqlGreeting, MysqlScanResult, MysqlStatements, PAYLOAD_MAX, packet,
 };
-use fencegate::wire::sql::ReservedNames;
+use fencegate::internals::wire::sql::ReservedNames;
 
 use super::Draw;
 use super::conversation::{check_splits, receive, send};

@@ -4,8 +4,8 @@
 
 use std::net::SocketAddr;
 
-use fencegate::wire::preface::{self, PrefaceStatus};
-use fencegate::wire::proxy::{self, ProxyAddresses, ProxyHeader};
+use fencegate::internals::wire::preface::{self, PrefaceStatus};
+use fencegate::internals::wire::proxy::{self, ProxyAddresses, ProxyHeader};
 
 use super::{Draw, shown};
 

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
-use fencegate::base::TokenFormat;
-use fencegate::decide::rules::verdict;
-use fencegate::decide::rules::{
+use fencegate::internals::base::TokenFormat;
+use fencegate::internals::decide::rules::verdict;
+use fencegate::internals::decide::rules::{
     BodyTerms, ClientIdentity, HttpFence, HttpRule, HttpRuleInput, HttpRules, HttpTokenCarrier, PathFrom,
     PathPattern, PathStrictness, RequestConditions, RequestContent, ResourceTemplate, RuleScratch, RuleTerms,
     SAFE_METHODS, TokenSource, UnmatchedPolicies, UnmatchedPolicy,
 };
-use fencegate::wire::http1::Header;
+use fencegate::internals::wire::http1::Header;
 
 use super::Draw;
 

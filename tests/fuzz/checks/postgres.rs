@@ -4,11 +4,11 @@
 
 use std::collections::VecDeque;
 
-use fencegate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
-use fencegate::wire::postgres::{
+use fencegate::internals::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
+use fencegate::internals::wire::postgres::{
     FirstPacket, PostgresConversation, PostgresStatements, StartupMessage, message,
 };
-use fencegate::wire::sql::ReservedNames;
+use fencegate::internals::wire::sql::ReservedNames;
 
 use super::Draw;
 use super::conversation::{check_splits, receive, send};

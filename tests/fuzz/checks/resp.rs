@@ -2,7 +2,9 @@
 //! reads the same. A command that is passed through ends at the same place as one that is stored, and a value
 //! ends where its reply ends.
 
-use fencegate::wire::resp::{CommandParser, CommandStatus, ReplyParser, RespError, RespValue, write_command};
+use fencegate::internals::wire::resp::{
+    CommandParser, CommandStatus, ReplyParser, RespError, RespValue, write_command,
+};
 
 use super::{Draw, shown};
 

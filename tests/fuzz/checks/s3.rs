@@ -3,12 +3,11 @@
 
 use std::sync::LazyLock;
 
-use fencegate::gate::{ExplainQuery, GateConfig};
-use fencegate::protocols;
-use fencegate::wire::delete_objects;
+use fencegate::internals::gate::{ExplainQuery, GateConfig};
+use fencegate::internals::protocols;
+use fencegate::internals::wire::delete_objects;
 
 const CONFIG: &str = r#"
-version: 1
 locks: [{ name: tables, lock: "tables/{table}", resource: "table/{table}" }]
 listeners:
   - name: lake

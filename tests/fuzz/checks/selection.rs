@@ -7,7 +7,7 @@ use flate2::write::GzEncoder;
 use httparse::Header;
 
 use super::Draw;
-pub(super) use fencegate::wire::body::{
+pub(super) use fencegate::internals::wire::body::{
     BodyFormat, BodySelector, BodyValue, DEPTH_MAX, LazyBody, UnreadableBodyError,
 };
 

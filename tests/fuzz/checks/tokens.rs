@@ -5,11 +5,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
-use fencegate::base::{Token, TokenFormat};
-use fencegate::decide::rules::{
+use fencegate::internals::base::{Token, TokenFormat};
+use fencegate::internals::decide::rules::{
     ClientIdentity, HttpRuleInput, HttpTokenCarrier, RawToken, TokenPattern, TokenSource,
 };
-use fencegate::wire::http1::Header;
+use fencegate::internals::wire::http1::Header;
 
 const FORMATS: [TokenFormat; 3] = [TokenFormat::Integer, TokenFormat::Hex, TokenFormat::Pair];
 

@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use fencegate::base::{Token, TokenFormat};
-use fencegate::marks::ledger::etcd::{EtcdAgent, EtcdLedger, EtcdLedgerSettings, OwnershipEvent};
-use fencegate::marks::ledger::{Ledger, LedgerError, Mark, MarkChange, ResetAudit, RunMarker, SettleAfter};
+use fencegate::internals::base::{Token, TokenFormat};
+use fencegate::internals::marks::ledger::etcd::{EtcdAgent, EtcdLedger, EtcdLedgerSettings, OwnershipEvent};
+use fencegate::internals::marks::ledger::{
+    Ledger, LedgerError, Mark, MarkChange, ResetAudit, RunMarker, SettleAfter,
+};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::mpsc::error::TryRecvError;
 
@@ -21,7 +23,7 @@ pub const SETTLE: Duration = Duration::from_secs(7);
 /// Settings with a lease that is longer than any test: the instance never loses it by mistake.
 pub fn settings(endpoints: Vec<String>) -> EtcdLedgerSettings {
     EtcdLedgerSettings {
-        active: fencegate::config::ActiveMode::One,
+        active: fencegate::internals::config::ActiveMode::One,
         marks_id: None,
         endpoints,
         prefix: PREFIX.to_owned(),

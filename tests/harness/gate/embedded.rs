@@ -1,8 +1,8 @@
 //! A gate inside another program, as in `examples/embed.rs`. That program is the test program itself.
 
-use fencegate::observe::log::{self, LogOptions, LogStyle};
-use fencegate::protocols;
-use fencegate::server::{self, Source};
+use fencegate::internals::observe::log::{self, LogOptions, LogStyle};
+use fencegate::internals::protocols;
+use fencegate::internals::server::{self, Source};
 
 use super::Setup;
 

@@ -6,7 +6,7 @@ fn said(listener: &str, rule: &str) -> String {
         "x-t: &t {{ token: {{ header: T }} }}\nlisteners:\n  - {{ name: a, bind: '127.0.0.1:1', \
          upstream: {{ url: 'http://127.0.0.1:2' }}, {listener} rules: [{{ name: r, <<: *t, {rule} }}] }}\n"
     );
-    match fencegate::protocols::parse("a.yaml", &text, &|_| None) {
+    match fencegate::internals::protocols::parse("a.yaml", &text, &|_| None) {
         Ok((_, warnings)) => {
             String::from_iter(warnings.iter().map(|one| format!("warning: {}\n", one.message)))
         }

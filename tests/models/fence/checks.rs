@@ -4,8 +4,8 @@
 //! If a step breaks a rule, [`State::broken`] records it. Rules about a state are checked on the state
 //! itself.
 
-use fencegate::base::Token;
-use fencegate::decide::fence::{Claim, ClaimComparison, FenceCore, FenceStep};
+use fencegate::internals::base::Token;
+use fencegate::internals::decide::fence::{Claim, ClaimComparison, FenceCore, FenceStep};
 use stateright::{Model, Property};
 
 use super::world::{End, Fence, Phase, State, World};

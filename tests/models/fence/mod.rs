@@ -17,7 +17,7 @@ mod world;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use fencegate::base::Token;
+use fencegate::internals::base::Token;
 use stateright::{Checker, HasDiscoveries, Model};
 
 use checks::{

@@ -1,6 +1,6 @@
 //! Stops and crashes of the gate, and the next start from the ledger (S10).
 
-use fencegate::base::Moment;
+use fencegate::internals::base::Moment;
 
 use super::mutants::Mutant;
 use super::truth::{lose_connection, write_to_ledger};

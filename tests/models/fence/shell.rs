@@ -2,8 +2,8 @@
 //!
 //! Each [`Mutant`] changes one place of the correct shell. `truth.rs` judges the results.
 
-use fencegate::base::Token;
-use fencegate::decide::fence::{
+use fencegate::internals::base::Token;
+use fencegate::internals::decide::fence::{
     ArrivalDecision, Claim, FastPath, FenceCore, FenceEffects, FenceStep, LockedFence, PersistRequest, arrive,
 };
 use smallvec::SmallVec;

@@ -1,8 +1,8 @@
 //! The true state of the backend, of the ledger and of the clock, and the rules that are judged by it. The
 //! shell can't see it.
 
-use fencegate::base::Moment;
-use fencegate::decide::fence::{ArrivalDecision, Claim, PersistRequest};
+use fencegate::internals::base::Moment;
+use fencegate::internals::decide::fence::{ArrivalDecision, Claim, PersistRequest};
 
 use super::checks::{F1, F2, F3, MAX_STEP, PROMISE, S1, S3};
 use super::mutants::Mutant;

@@ -1,8 +1,8 @@
 //! The data of a small world: its requests, the number of faults, and its state. `steps.rs` changes the
 //! state.
 
-use fencegate::base::{Moment, Token};
-use fencegate::decide::fence::{Claim, FastPath, FenceCore, PersistRequest};
+use fencegate::internals::base::{Moment, Token};
+use fencegate::internals::decide::fence::{Claim, FastPath, FenceCore, PersistRequest};
 use smallvec::SmallVec;
 
 use super::mutants::Mutant;

@@ -1,10 +1,11 @@
 //! Cases that no rule of the search covers.
 
+use crate::decide::membership::state::LocalChange;
 use crate::decide::membership::{
-    LocalChange, Membership, PendingChange, PlanContext, PlannedOp, PlannedStep, ResourceView,
+    Membership, PendingChange, PlanContext, PlannedOp, PlannedStep, ResourceView,
 };
-use fencegate::base::Token;
-use fencegate::decide::owner::Revision;
+use fencegate::internals::base::Token;
+use fencegate::internals::decide::owner::Revision;
 
 use super::world::{id, level};
 

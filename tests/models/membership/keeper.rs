@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use fencegate::base::{Moment, Token, TokenFormat};
+use fencegate::internals::base::{Moment, Token, TokenFormat};
 
 use super::checks::Rule;
 use super::mutants::Mutant;

@@ -2,7 +2,7 @@
 //! `retiring.rs`.
 
 use crate::decide::membership::{PendingChange, PlannedOp, TxnCondition};
-use fencegate::base::Token;
+use fencegate::internals::base::Token;
 
 use super::mutants::Mutant;
 use super::world::{NOBODY, Part, State, Transaction, World, id, level};

@@ -1,6 +1,6 @@
 //! What the checks need to know about refusals: which requests can never pass, and how old a cached mark's refusal is.
 
-use fencegate::base::Token;
+use fencegate::internals::base::Token;
 
 use super::checks::Rule;
 use super::world::{Phase, Request, RequestWait, State, World};

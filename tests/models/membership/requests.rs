@@ -1,6 +1,6 @@
 //! The life of a request: it arrives at the real machines of its resources, is sent, and settles.
 
-use fencegate::base::{Moment, TokenFormat};
+use fencegate::internals::base::{Moment, TokenFormat};
 
 use super::checks::Rule;
 use super::keeper::{NEVER, NEXT_TICK};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use fencegate::base::Moment;
-use fencegate::decide::owner::LeaseValidity;
+use fencegate::internals::base::Moment;
+use fencegate::internals::decide::owner::LeaseValidity;
 
 use super::mutants::Mutant;
 use super::world::{Flight, Gate, Phase, RequestWait, Session, State, World};

@@ -1,12 +1,13 @@
 //! The shell around the memberships of one gate, as in `src/marks/ledger/etcd/all`: it takes the keeper's commands,
 //! sends the plans to the store, and passes on the responses and the news of pending changes.
 
+use crate::decide::membership::state::LocalChange;
 use crate::decide::membership::{
-    GateId, JoinPurpose, LocalChange, Membership, PendingChange, PlanContext, PlannedOp, PlannedStep,
-    RequestedChange, ResourceView,
+    GateId, JoinPurpose, Membership, PendingChange, PlanContext, PlannedOp, PlannedStep, RequestedChange,
+    ResourceView,
 };
 use crate::decide::resource::{ChangeReply, JoinReply, LedgerResponse, ProposalOutcome, ResourceEvent};
-use fencegate::decide::owner::Revision;
+use fencegate::internals::decide::owner::Revision;
 
 use super::mutants::Mutant;
 use super::world::{Callback, Command, Part, Response, State, Transaction, World, id, index};

@@ -2,8 +2,8 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use fencegate::base::{Token, TokenFormat};
-use fencegate::decide::owner::Revision;
+use fencegate::internals::base::{Token, TokenFormat};
+use fencegate::internals::decide::owner::Revision;
 
 use super::checks::Rule;
 use super::mutants::Mutant;

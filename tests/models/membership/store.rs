@@ -1,8 +1,8 @@
 //! The store: it carries out the operations of a transaction, and keeps a gate's transactions in their order.
 
 use crate::decide::membership::{MarkLevel, PlannedOp, ResourceView, TxnCondition};
-use fencegate::base::Token;
-use fencegate::decide::owner::Revision;
+use fencegate::internals::base::Token;
+use fencegate::internals::decide::owner::Revision;
 
 use super::checks::Rule;
 use super::mutants::Mutant;

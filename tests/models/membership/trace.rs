@@ -1,6 +1,6 @@
 //! Shows people the path to a broken rule: each step, with what it has changed.
 
-use fencegate::base::Token;
+use fencegate::internals::base::Token;
 
 use super::steps::Action;
 use super::world::{Fence, Resource, State, World};

@@ -10,8 +10,8 @@ use crate::decide::membership::{
     GateId, MarkLevel, Membership, PendingChange, PlannedOp, RequestedChange, ResourceView,
 };
 use crate::decide::resource::{ArrivingRequest, JoinRequest, ProposalOutcome, ResourceMachine};
-use fencegate::base::{Moment, Token, TokenFormat};
-use fencegate::decide::owner::Revision;
+use fencegate::internals::base::{Moment, Token, TokenFormat};
+use fencegate::internals::decide::owner::Revision;
 
 use super::lost::Orphan;
 use super::mutants::Mutant;

@@ -1,7 +1,7 @@
 //! The worlds. Each small one has few faults, so that all its states can be explored.
 
 use crate::decide::fence::Claim;
-use fencegate::base::Token;
+use fencegate::internals::base::Token;
 
 use super::search::Random;
 use super::world::{Faults, Request, Reset, World};

@@ -4,7 +4,7 @@
 //! If a step breaks a rule, [`State::broken`] records it. Rules about a state are checked on the state
 //! itself.
 
-use fencegate::decide::fence::FenceStep;
+use fencegate::internals::decide::fence::FenceStep;
 use stateright::{Model, Property};
 
 use super::world::{End, Phase, State, Term, World};

@@ -18,7 +18,7 @@ mod world;
 
 use std::time::Instant;
 
-use fencegate::base::Token;
+use fencegate::internals::base::Token;
 use stateright::{Checker, HasDiscoveries, Model};
 
 use checks::{ALL_ENDS, F1, F2, F3, F4, F5, PROMISE, S2};

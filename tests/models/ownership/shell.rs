@@ -2,7 +2,7 @@
 //!
 //! Each [`Mutant`] changes one place of the correct shell. `truth.rs` judges the results.
 
-use fencegate::decide::fence::{ArrivalDecision, Claim, FenceEffects, LockedFence, arrive};
+use fencegate::internals::decide::fence::{ArrivalDecision, Claim, FenceEffects, LockedFence, arrive};
 
 use super::mutants::Mutant;
 use super::truth::{judge_forwarded, lose_connection, send};

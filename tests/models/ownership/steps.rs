@@ -8,7 +8,7 @@ use super::mutants::Mutant;
 use super::term::awaited_transaction;
 use super::truth::{check_marks, settle_requests_of_paused, tick};
 use super::world::{Operation, Phase, Role, State, Term, World};
-use fencegate::decide::fence::{ClaimComparison, FenceStep};
+use fencegate::internals::decide::fence::{ClaimComparison, FenceStep};
 
 /// One action. If it is about a request, the first number is the request's index, and the second one is the
 /// instance's. Otherwise the only number is the instance's index.
@@ -279,7 +279,7 @@ impl World {
         }
     }
 
-    fn may_end_clean(&self, term: &Term, now: fencegate::base::Moment) -> bool {
+    fn may_end_clean(&self, term: &Term, now: fencegate::internals::base::Moment) -> bool {
         let in_flight = term.fast_path.committed() > 0 && !self.breaks(Mutant::CleanInFlight);
         let in_doubt = term.core.in_doubt(now) > 0 && !self.breaks(Mutant::CleanInDoubt);
         let holds = now < term.hold && !self.breaks(Mutant::CleanWithinHold);

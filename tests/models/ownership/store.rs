@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fencegate::decide::owner::{Revision, RunMarker};
+use fencegate::internals::decide::owner::{Revision, RunMarker};
 
 use super::mutants::Mutant;
 use super::world::{Operation, Outcome, OwnerKey, Rank, State, Store, Transaction, World};

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use fencegate::base::Moment;
-use fencegate::decide::fence::{FastPath, FenceCore};
-use fencegate::decide::owner::{
+use fencegate::internals::base::Moment;
+use fencegate::internals::decide::fence::{FastPath, FenceCore};
+use fencegate::internals::decide::owner::{
     AttemptOutcome, LeaseValidity, MarkWriteAttempt, OwnerOverlap, Revision, RunMarker, StoredMark,
     at_the_end, judge, margin, settled_in, take_over, valid_until,
 };

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use fencegate::base::{Moment, Token};
-use fencegate::decide::fence::{FastPath, FenceCore, PersistRequest};
-use fencegate::decide::owner::{LeaseValidity, OwnerOverlap, Revision, RunMarker, StoredMark};
+use fencegate::internals::base::{Moment, Token};
+use fencegate::internals::decide::fence::{FastPath, FenceCore, PersistRequest};
+use fencegate::internals::decide::owner::{LeaseValidity, OwnerOverlap, Revision, RunMarker, StoredMark};
 use smallvec::SmallVec;
 
 use super::mutants::Mutant;

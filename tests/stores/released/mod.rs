@@ -11,7 +11,7 @@ use std::path::Path;
 
 use crate::harness::etcd::{Etcd, Instance, settings};
 use crate::stores::ledger::{all_marks, change, fast_folder, open, raise};
-use fencegate::marks::ledger::etcd::EtcdLedgerSettings;
+use fencegate::internals::marks::ledger::etcd::EtcdLedgerSettings;
 use serde_json::Value;
 
 const PREFIX: &str = "/released/";

@@ -80,7 +80,7 @@ fn a_stale_set_is_refused() {
     let (server, gate, admin) = (free_port(), free_port(), free_port());
     let path = folder.path().join("gate.yaml");
     let text = format!(
-        "version: 1\nstore: {{ kind: memory }}\nadmin: {{ bind: \"127.0.0.1:{admin}\" }}\nlisteners:\n  - name: cache\n    bind: \"127.0.0.1:{gate}\"\n    protocol: memcached\n    upstream: {{ url: \"tcp://127.0.0.1:{server}\" }}\n"
+        "store: {{ kind: memory }}\nadmin: {{ bind: \"127.0.0.1:{admin}\" }}\nlisteners:\n  - name: cache\n    bind: \"127.0.0.1:{gate}\"\n    protocol: memcached\n    upstream: {{ url: \"tcp://127.0.0.1:{server}\" }}\n"
     );
     std::fs::write(&path, &text).unwrap();
     let mut memcached = Command::new(installed("memcached"));
@@ -122,13 +122,15 @@ fn a_stale_set_is_refused() {
 
 #[test]
 fn its_keys_have_what_all_keys_have() {
-    let text = "version: 1\nlisteners:\n  - { name: c, bind: \"127.0.0.1:1\", protocol: memcached, upstream: { url: \"tcp://a:2\" }, resouce: x }\n";
+    let text = "listeners:\n  - { name: c, bind: \"127.0.0.1:1\", protocol: memcached, upstream: { url: \"tcp://a:2\" }, resouce: x }\n";
     let problems = config::parse("f", text, &|_| None, WITH_MEMCACHED).unwrap_err();
     let problems = problems.to_string();
     assert!(
-        problems.starts_with("f:3:") && problems.contains("did you mean \"resource\"?"),
+        problems.starts_with("f:2:") && problems.contains("did you mean \"resource\"?"),
         "{problems}"
     );
-    assert!(config::reference(WITH_MEMCACHED).contains("| `resource` | a text | `cache` |"));
+    assert!(
+        fencegate::internals::config::reference(WITH_MEMCACHED).contains("| `resource` | a text | `cache` |")
+    );
     assert!(PROTOCOLS.iter().all(|protocol| protocol.word != "memcached"));
 }

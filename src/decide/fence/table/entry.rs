@@ -55,7 +55,7 @@ impl<S> FenceEntry<S> {
     /// The key of the fence's resource.
     #[inline]
     #[must_use]
-    pub fn key(&self) -> ResourceKey {
+    pub(crate) fn key(&self) -> ResourceKey {
         ResourceKey(
             self.key_high.load(Acquire),
             self.key_middle.load(Acquire),
@@ -75,7 +75,7 @@ impl<S> FenceEntry<S> {
     }
 
     /// Locks the active state. That is `None` if it can be rebuilt from the fast path.
-    pub fn active(&self) -> MappedMutexGuard<'_, Option<Box<S>>> {
+    pub(crate) fn active(&self) -> MappedMutexGuard<'_, Option<Box<S>>> {
         // SAFETY: the guard holds the lock for as long as the reference lives, so there is no second one.
         MutexGuard::map(self.lock.lock(), |()| unsafe { &mut *self.active.get() })
     }

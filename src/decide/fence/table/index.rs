@@ -13,7 +13,7 @@ use crate::base::atomic::{AtomicU32, Ordering, yield_now};
 
 /// Finds the number of an entry by the entry's hash.
 #[derive(Debug)]
-pub struct EntryIndex {
+pub(crate) struct EntryIndex {
     /// Each array is twice as large as the one before. The older ones stay, because a reader may still use them.
     arrays: [OnceLock<IndexSlots>; NUMBER_BITS as usize],
     /// The position in `arrays` of the array that has all numbers.
@@ -36,7 +36,7 @@ const SLOTS_MIN: usize = 4;
 
 impl EntryIndex {
     /// An empty index that takes `numbers` numbers, and some more, before it grows.
-    pub fn with_room_for(numbers: usize) -> EntryIndex {
+    pub(crate) fn with_room_for(numbers: usize) -> EntryIndex {
         let mut arrays: [OnceLock<IndexSlots>; _] = Default::default();
         arrays[0] = IndexSlots::new(SLOTS_MIN.max(numbers + numbers / 2)).into();
         EntryIndex {
@@ -50,7 +50,7 @@ impl EntryIndex {
     /// Calls `check` for each number that may have this hash, and returns the first result. It can miss a
     /// number while another one is removed.
     #[inline]
-    pub fn find<T>(&self, hash: u64, check: impl Fn(u32) -> Option<T>) -> Option<T> {
+    pub(crate) fn find<T>(&self, hash: u64, check: impl Fn(u32) -> Option<T>) -> Option<T> {
         let slots = self.newest();
         let mut at = slots.first(hash);
         loop {
@@ -69,7 +69,7 @@ impl EntryIndex {
     }
 
     /// Like [`EntryIndex::find`], but it never misses a number that stays in the index during the call.
-    pub fn find_surely<T>(&self, hash: u64, check: impl Fn(u32) -> Option<T>) -> Option<T> {
+    pub(crate) fn find_surely<T>(&self, hash: u64, check: impl Fn(u32) -> Option<T>) -> Option<T> {
         loop {
             let before = self.removal_sequence.load(Ordering::Acquire);
             let found = self.find(hash, &check);
@@ -85,7 +85,7 @@ impl EntryIndex {
     }
 
     /// Removes a number that is in the index. `hash_of` must give the hash for every number in the index.
-    pub fn remove(&self, number: u32, hash_of: impl Fn(u32) -> u64) {
+    pub(crate) fn remove(&self, number: u32, hash_of: impl Fn(u32) -> u64) {
         let mut len = self.len.lock();
         *len -= 1;
         self.removal_sequence.fetch_add(1, Ordering::AcqRel);
@@ -94,7 +94,7 @@ impl EntryIndex {
     }
 
     /// Adds a number. `hash_of` must give the hash for this number and all earlier ones.
-    pub fn add(&self, number: u32, hash_of: impl Fn(u32) -> u64) {
+    pub(crate) fn add(&self, number: u32, hash_of: impl Fn(u32) -> u64) {
         assert!(
             number < NUMBER_MASK,
             "the table has no room for more than a billion resources"

@@ -26,8 +26,9 @@ use dashmap::DashMap;
 use dashmap::mapref::entry::Entry as MapEntry;
 use siphasher::sip128::SipHasher13;
 
+pub(crate) use self::entry::FenceEntry;
 use self::entry::IdentityHasher;
-pub use self::entry::{FenceEntry, ResourceKey};
+pub use self::entry::ResourceKey;
 use self::shard::TableShard;
 use super::{FastPath, Generation};
 use crate::base::Token;
@@ -58,7 +59,7 @@ struct PinCount {
 
 /// What [`FenceTable::mark_idle`] has found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum FenceUsage {
+pub(crate) enum FenceUsage {
     /// The table has no such fence.
     Absent,
     /// The fence is in use, or was used since the last call.
@@ -96,7 +97,7 @@ impl<S> FenceTable<S> {
 
     /// Pins the fence of `key`, if there is one.
     #[must_use]
-    pub fn get(&self, key: ResourceKey) -> Option<FenceHandle<'_, S>> {
+    pub(crate) fn get(&self, key: ResourceKey) -> Option<FenceHandle<'_, S>> {
         let mut pins = match self.pins.entry(key) {
             MapEntry::Occupied(map_entry) => map_entry.into_ref(),
             MapEntry::Vacant(map_entry) => map_entry.insert(self.pin_count_if_indexed(key)?),
@@ -106,7 +107,7 @@ impl<S> FenceTable<S> {
 
     /// Pins the fence of `key`. If there is none, adds one without a mark.
     #[must_use]
-    pub fn get_or_insert(&self, key: ResourceKey) -> FenceHandle<'_, S> {
+    pub(crate) fn get_or_insert(&self, key: ResourceKey) -> FenceHandle<'_, S> {
         // Search and insert under one lock, because a second fence for the same key would let stale writes through.
         let mut pins = self.pins.entry(key).or_insert_with(|| {
             self.pin_count_if_indexed(key).unwrap_or_else(|| {
@@ -126,7 +127,7 @@ impl<S> FenceTable<S> {
 
     /// Marks the fence as idle, and returns whether it was used since the last call. The callback `is_idle` says
     /// whether the fence's active state counts as idle.
-    pub fn mark_idle(&self, key: ResourceKey, is_idle: impl FnOnce(&S) -> bool) -> FenceUsage {
+    pub(crate) fn mark_idle(&self, key: ResourceKey, is_idle: impl FnOnce(&S) -> bool) -> FenceUsage {
         let locked = self.pins.entry(key);
         if let MapEntry::Occupied(pins) = &locked {
             return still_used(self.shard(key).entry(pins.get().number));
@@ -144,7 +145,7 @@ impl<S> FenceTable<S> {
     }
 
     /// Removes the fence if it is still as [`FenceTable::mark_idle`] has found it: idle, and with this mark.
-    pub fn remove(&self, key: ResourceKey, mark: Token, is_idle: impl FnOnce(&S) -> bool) -> bool {
+    pub(crate) fn remove(&self, key: ResourceKey, mark: Token, is_idle: impl FnOnce(&S) -> bool) -> bool {
         let MapEntry::Vacant(_locked) = self.pins.entry(key) else {
             return false;
         };
@@ -197,13 +198,13 @@ impl<S> FenceTable<S> {
 
     /// How many fences there are.
     #[must_use]
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.shards.iter().map(TableShard::count).sum()
     }
 
     /// Calls `visit` for each fence that has an active state. `visit` must not use the table, or it could
     /// deadlock.
-    pub fn each_active(&self, mut visit: impl FnMut(&FastPath, &S)) {
+    pub(crate) fn each_active(&self, mut visit: impl FnMut(&FastPath, &S)) {
         for entry in self.entries() {
             if let Some(active) = entry.active().as_deref() {
                 visit(&entry.door, active);

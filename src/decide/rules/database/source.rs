@@ -8,14 +8,14 @@ use crate::decide::rules::{RawToken, TokenPattern};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct LoginSource {
     /// The part of the login.
-    pub field: LoginField,
+    pub(crate) field: LoginField,
     /// Finds the text in a longer value.
-    pub pattern: Option<TokenPattern>,
+    pub(crate) pattern: Option<TokenPattern>,
 }
 
 /// A part of a login.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum LoginField {
+pub(crate) enum LoginField {
     /// A startup option of PostgreSQL, or a connection attribute of MySQL.
     Setting(String),
     /// The user's name.

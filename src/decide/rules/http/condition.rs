@@ -198,7 +198,7 @@ impl HostPattern {
     ///
     /// # Errors
     /// The text says what is wrong, and how to write the pattern.
-    pub fn parse(text: &str) -> Result<HostPattern, String> {
+    pub(crate) fn parse(text: &str) -> Result<HostPattern, String> {
         let (name, below) = match text.strip_prefix("*.") {
             Some(name) => (name, true),
             None => (text, false),
@@ -257,7 +257,7 @@ impl ValuePattern {
     ///
     /// # Errors
     /// The text says what is wrong with the pattern.
-    pub fn parse(text: &str) -> Result<ValuePattern, String> {
+    pub(crate) fn parse(text: &str) -> Result<ValuePattern, String> {
         if text.chars().any(char::is_control) || text != text.trim() {
             return Err(format!(
                 "{text:?} is not a value: it has a control character, or spaces at its ends"

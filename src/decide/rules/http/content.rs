@@ -5,7 +5,7 @@ use crate::wire::body::LazyBody;
 
 /// What the gate has of a request's body.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum RequestContent<'a> {
+pub enum RequestContent<'a> {
     /// The whole body. It may be empty.
     Whole(&'a LazyBody<'a>),
     /// The keys in the body of an S3 `DeleteObjects` request. A separate, stricter parser reads that body.

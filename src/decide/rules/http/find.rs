@@ -16,9 +16,9 @@ use crate::decide::rules::verdict::{DetailedObjection, ObjectionKind, RuleObject
 
 /// The rule that decides about a request, and whether the request is a write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MatchedRule<'r> {
-    pub(crate) rule: Option<&'r HttpRule>,
-    pub(crate) write: bool,
+pub struct MatchedRule<'r> {
+    pub rule: Option<&'r HttpRule>,
+    pub write: bool,
 }
 
 /// The rules that would refuse a request, unless a later rule matches it.

@@ -21,7 +21,7 @@ use crate::decide::rules::{ClientLocks, RawToken, RuleScratch, UnmatchedPolicy};
 
 impl HttpRules {
     /// Puts the claims of a request into the scratch.
-    pub(crate) fn extract(
+    pub fn extract(
         &self,
         request: &HttpRuleInput<'_>,
         content: RequestContent<'_>,

@@ -40,7 +40,7 @@ pub(super) mod tests;
 mod trace;
 mod typed_path;
 mod uncompared;
-pub mod why;
+pub(crate) mod why;
 
 use std::hash::Hash;
 use std::ops::Deref;
@@ -48,17 +48,20 @@ use std::sync::OnceLock;
 
 pub(crate) use self::body_condition::BodyCondition;
 pub(crate) use self::capture::{IdSource, NamedCapture};
-pub use self::condition::{HostPattern, RequestConditions, ValuePattern};
-pub(crate) use self::content::RequestContent;
+pub use self::condition::RequestConditions;
+pub(crate) use self::condition::{HostPattern, ValuePattern};
+pub use self::content::RequestContent;
 pub use self::path_from::PathFrom;
 pub use self::pattern::PathPattern;
 pub use self::reading::BodyTerms;
 use self::reading::RulesNeeds;
-pub use self::request::{HeadMatch, HttpRuleInput};
+pub(crate) use self::request::HeadMatch;
+pub use self::request::HttpRuleInput;
 pub(crate) use self::s3::S3Extraction;
 pub(crate) use self::segment::check_capture_name;
 pub use self::source::{HttpTokenCarrier, TokenSource};
-pub use self::template::{ResourceTemplate, is_field_name};
+pub use self::template::ResourceTemplate;
+pub(crate) use self::template::is_field_name;
 use super::overlap::{self, RulesComparison};
 use super::shortcuts::RuleShortcuts;
 use super::url::{host, path};
@@ -81,21 +84,21 @@ pub struct HttpRules {
     /// What happens to requests that no rule matches.
     pub unmatched: UnmatchedPolicies,
     /// The domains of a listener with the key `s3`.
-    pub s3: Option<S3Domains>,
+    pub(crate) s3: Option<S3Domains>,
     /// `encoded_slashes: keep`.
-    pub keeps_slashes: bool,
+    pub(crate) keeps_slashes: bool,
     /// `method_override: allow`.
-    pub allows_override: bool,
+    pub(crate) allows_override: bool,
     /// The settings that the listeners of all protocols give their rules.
-    pub listener: ListenerTerms,
+    pub(crate) listener: ListenerTerms,
     /// The rules of earlier configurations that named resources differently.
-    pub former: FormerRules<HttpRules>,
+    pub(crate) former: FormerRules<HttpRules>,
     /// Set by [`HttpRules::with_shortcuts`].
-    pub shortcuts: RuleShortcuts,
+    pub(crate) shortcuts: RuleShortcuts,
     /// Set by [`HttpRules::with_shortcuts`].
-    pub needs: RulesNeeds,
+    pub(crate) needs: RulesNeeds,
     /// See [`HttpRules::path_fields`].
-    pub path_fields: OnceLock<Vec<PathFrom>>,
+    pub(crate) path_fields: OnceLock<Vec<PathFrom>>,
 }
 
 /// One rule of an HTTP listener.
@@ -147,7 +150,7 @@ impl HttpRules {
     /// Whether some rule reads a header field of this name: for its token, its conditions, a resource's
     /// name or the client's locks.
     #[must_use]
-    pub fn reads_header(&self, name: &str) -> bool {
+    pub(crate) fn reads_header(&self, name: &str) -> bool {
         let reads = |rule: &HttpRule| rule.reads_header(name) || rule.conditions.reads_header(name);
         let is_of_locks =
             [special_fields::LOCK, special_fields::TOKENS].map(|own| name.eq_ignore_ascii_case(own));

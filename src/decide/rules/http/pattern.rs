@@ -94,7 +94,7 @@ impl PathPattern {
 
     /// The pattern of a rule without a path: it matches every path.
     #[must_use]
-    pub fn any() -> PathPattern {
+    pub(crate) fn any() -> PathPattern {
         PathPattern {
             text: "(any path)".into(),
             segments: Box::default(),
@@ -110,7 +110,7 @@ impl PathPattern {
 
     /// The pattern as written.
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.text
     }
 

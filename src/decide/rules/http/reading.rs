@@ -30,7 +30,7 @@ impl BodyTerms {
 
 /// What at least one rule of a list needs. It is computed once, so that a request need not ask each rule.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct RulesNeeds {
+pub(crate) struct RulesNeeds {
     /// Some rule may need a request's body.
     reads_bodies: bool,
     /// Some rule reads a form, or treats POST as a read and so must check the form for a method override.

@@ -38,7 +38,7 @@ pub(super) struct RequestView<'a> {
 
 /// The result of matching one rule against the head of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum HeadMatch {
+pub(crate) enum HeadMatch {
     /// The rule matches the request.
     Matches,
     /// The rule is for other paths.
@@ -64,7 +64,7 @@ pub enum HeadMatch {
 impl HeadMatch {
     /// Whether the rule fails to match however a backend reads the request. Only then may later rules be tried.
     #[must_use]
-    pub fn is_ruled_out(self) -> bool {
+    pub(crate) fn is_ruled_out(self) -> bool {
         match self {
             HeadMatch::OtherPath
             | HeadMatch::OtherMethod

@@ -52,7 +52,7 @@ impl TokenSource {
 
     /// Whether the token can be in a header field with this name.
     #[must_use]
-    pub fn reads_header(&self, name: &str) -> bool {
+    pub(crate) fn reads_header(&self, name: &str) -> bool {
         match &self.carrier {
             HttpTokenCarrier::Header(names) => names.iter().any(|known| is_same_name(known, name)),
             HttpTokenCarrier::Cookie(_) => name.eq_ignore_ascii_case("cookie"),

@@ -47,7 +47,7 @@ impl ResourceTemplate {
     ///
     /// # Errors
     /// The text says what is wrong, and how to write the template.
-    pub(crate) fn parse(
+    pub fn parse(
         text: &str,
         pattern: &PathPattern,
         named: &[NamedCapture],
@@ -86,13 +86,13 @@ impl ResourceTemplate {
 
     /// The template as written.
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.text
     }
 
     /// The names that the template can give.
     #[must_use]
-    pub fn shape(&self) -> NameShape {
+    pub(crate) fn shape(&self) -> NameShape {
         let parts = self.parts.iter().map(|part| match part {
             TemplatePart::Text(text) => ShapePart::Text(text.clone()),
             TemplatePart::Capture(PathCapture { rest: false, .. }) | TemplatePart::Host => ShapePart::Segment,
@@ -257,7 +257,7 @@ fn read_source(name: &str, pattern: &PathPattern) -> Result<TemplatePart, String
 
 /// Whether `name` can be the name of a header field.
 #[must_use]
-pub fn is_field_name(name: &str) -> bool {
+pub(crate) fn is_field_name(name: &str) -> bool {
     !name.is_empty()
         && name
             .bytes()

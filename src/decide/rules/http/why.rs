@@ -11,7 +11,7 @@ use crate::decide::rules::{
 };
 
 /// Says why the rule matches the request, or why not. `head_match` is the result of the match.
-pub fn explain_match(rule: &HttpRule, head_match: HeadMatch, request: &HttpRuleInput<'_>) -> String {
+pub(crate) fn explain_match(rule: &HttpRule, head_match: HeadMatch, request: &HttpRuleInput<'_>) -> String {
     let path = rule.path.as_str();
     let method = request.method;
     let methods = rule.methods.as_deref().unwrap_or_default().join(", ");
@@ -104,7 +104,7 @@ fn field((name, value): &(Box<str>, ValuePattern)) -> String {
 }
 
 /// Describes what the request carries as the token of this fence.
-pub fn describe_token(request: &HttpRuleInput<'_>, fence: &HttpFence) -> String {
+pub(crate) fn describe_token(request: &HttpRuleInput<'_>, fence: &HttpFence) -> String {
     let format = fence.format.as_str();
     let text = match fence.token.find_token(request) {
         RawToken::Nothing => return "none".into(),
@@ -138,7 +138,7 @@ fn describe_repeated_headers(request: &HttpRuleInput<'_>, fence: &HttpFence) -> 
 }
 
 /// Where a token comes from. Empty for a single header field.
-pub fn describe_token_source(source: &TokenSource) -> String {
+pub(crate) fn describe_token_source(source: &TokenSource) -> String {
     let carrier = match &source.carrier {
         HttpTokenCarrier::Header(names) if names.len() == 1 && source.pattern.is_none() => {
             return String::new();

@@ -12,9 +12,8 @@ mod tests;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-pub use self::constraints::RuleConstraints;
 use self::constraints::{FieldAnchor, IndexKey};
-pub(crate) use self::constraints::{IndexField, IndexValue, PatternSketch};
+pub(crate) use self::constraints::{IndexField, IndexValue, PatternSketch, RuleConstraints};
 
 /// A node of the tree. It refers to rules by their positions in the caller's list.
 #[derive(Clone, Debug, Default)]

@@ -55,7 +55,7 @@ struct TokenSlot {
 
 /// What a connection presents for a fence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum PresentedToken {
+pub(crate) enum PresentedToken {
     /// No token.
     #[default]
     Nothing,
@@ -85,7 +85,7 @@ pub struct TokenChange {
 impl TokenChange {
     /// Whether the text has a token, or a list of them.
     #[must_use]
-    pub fn has_token(&self) -> bool {
+    pub(crate) fn has_token(&self) -> bool {
         self.has_list() || self.found.iter().any(|found| found.token().is_some())
     }
 
@@ -116,7 +116,7 @@ pub(crate) enum TokenTextError {
 impl ConnectionTokens {
     /// What the connection presents for the fence with this slot.
     #[must_use]
-    pub fn presents(&self, slot: usize) -> PresentedToken {
+    pub(crate) fn presents(&self, slot: usize) -> PresentedToken {
         self.with_labels(slot).0
     }
 
@@ -273,12 +273,12 @@ impl ConnectionTokens {
     }
 
     /// Forgets all tokens.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = ConnectionTokens::default();
     }
 
     /// Reads the texts of the connection again, for new rules.
-    pub fn read_again(&mut self, rules: &RedisRules) {
+    pub(crate) fn read_again(&mut self, rules: &RedisRules) {
         let before = std::mem::take(self);
         for text in before.texts {
             // If no new rule can read the text, the connection doesn't present its token any more.

@@ -48,7 +48,7 @@ const KEYS_WITHHELD: &str = "the store doesn't say which keys the command writes
 impl RedisRules {
     /// Puts the claims of a command with these keys into the scratch.
     #[inline]
-    pub(crate) fn extract<'k>(
+    pub fn extract<'k>(
         &self,
         input: &RedisRuleInput<'_>,
         keys: impl Iterator<Item = CommandKey<'k>> + Clone,

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-pub use self::template::KeyTemplate;
+pub(crate) use self::template::KeyTemplate;
 use super::short_bytes::{begins_with, colon_or_end};
 use crate::decide::rules::foreign_syntax::{ForeignPattern, PatternKind, warning_about_placeholder};
 use crate::decide::rules::index::PatternSketch;
@@ -43,7 +43,7 @@ impl KeyPattern {
     ///
     /// # Errors
     /// The text says what is wrong, and how to write the pattern.
-    pub fn parse(text: &str) -> Result<KeyPattern, String> {
+    pub(crate) fn parse(text: &str) -> Result<KeyPattern, String> {
         KeyPattern::read(text).map_err(|problem| {
             let foreign = || ForeignPattern::read(text, PatternKind::Key)?.suggestion(is_valid);
             match foreign().or_else(|| suggest_hash_tag(text)) {
@@ -177,7 +177,7 @@ impl KeyPattern {
 
     /// The pattern as written.
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.text
     }
 
@@ -221,7 +221,7 @@ impl KeyPattern {
 
     /// Whether this pattern matches every key that `later` matches. False if that is hard to decide.
     #[must_use]
-    pub fn covers(&self, later: &KeyPattern) -> bool {
+    pub(crate) fn covers(&self, later: &KeyPattern) -> bool {
         let is_alike = match self.is_open {
             true => starts_with(&later.parts, &self.parts),
             false => self.parts == later.parts && !later.is_open,

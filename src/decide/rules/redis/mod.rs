@@ -19,19 +19,17 @@ use std::collections::HashMap;
 use std::ops::Deref;
 
 pub(crate) use self::cached_claim::CachedClaim;
-pub(crate) use self::identity::TokenTextError;
-pub use self::identity::{ConnectionTokens, NoTokenError, PresentedToken, RedisTokenCarrier, TokenChange};
+pub use self::identity::{ConnectionTokens, RedisTokenCarrier};
+pub(crate) use self::identity::{NoTokenError, PresentedToken, TokenChange, TokenTextError};
 pub use self::judge::{CommandKey, RedisRuleInput};
-pub use self::keys::{KeyPattern, KeyTemplate};
+pub(crate) use self::keys::{KeyPattern, KeyTemplate};
 pub(crate) use self::scope::{FencePosition, MisplacedTokenError, NEEDS_FENCE};
 pub use self::scratch::RedisScratch;
-pub use self::table::{
+pub(crate) use self::table::{
     BeginSearch, CommandFlags, CommandSpec, CommandTable, FindKeys, KeyAccess, KeyLookup, KeySpec,
-    SingleKeyCommand,
 };
 use super::overlap::{self, RulesComparison};
 use super::shortcuts::RuleShortcuts;
-pub use super::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 use super::{
     AnyRule, FenceRename, FenceSummary, FormerRules, ListenerTerms, LockMappings, RenameEffect, RuleAction,
     RuleConstraints, RuleList, RuleTerms, TokenPattern, UnmatchedPolicies, changes_locks, includes_all,
@@ -44,13 +42,13 @@ pub struct RedisRules {
     /// The rules, in order. The first rule that matches a key applies to it.
     pub rules: Box<[RedisRule]>,
     /// What happens to keys and commands that no rule matches.
-    pub unmatched: UnmatchedPolicies,
+    pub(crate) unmatched: UnmatchedPolicies,
     /// The settings that the listeners of all protocols give their rules.
-    pub listener: ListenerTerms,
+    pub(crate) listener: ListenerTerms,
     /// The rules of earlier configurations that named resources differently.
-    pub former: FormerRules<RedisRules>,
+    pub(crate) former: FormerRules<RedisRules>,
     /// Set by [`RedisRules::with_shortcuts`].
-    pub shortcuts: RuleShortcuts,
+    pub(crate) shortcuts: RuleShortcuts,
 }
 
 impl RedisRules {
@@ -119,32 +117,32 @@ impl RuleList for RedisRules {
 #[derive(Debug)]
 pub struct RedisRule {
     /// The settings that the rules of all protocols share.
-    pub terms: RuleTerms,
+    pub(crate) terms: RuleTerms,
     /// The keys that the rule matches; `None` if it doesn't look at keys.
-    pub keys: Option<KeyPattern>,
+    pub(crate) keys: Option<KeyPattern>,
     /// The commands that the rule matches, in lower case, as `flushall` or `config set`; `None` for all.
-    pub commands: Option<Box<[Box<str>]>>,
+    pub(crate) commands: Option<Box<[Box<str>]>>,
     /// Whether the rule matches writes whose keys are unknown.
-    pub undeclared_keys: bool,
+    pub(crate) undeclared_keys: bool,
     /// The fences: at least one, unless the rule denies or passes.
-    pub fences: Box<[RedisFence]>,
+    pub(crate) fences: Box<[RedisFence]>,
 }
 
 /// One fence of a rule: a resource, and how its token is read.
 #[derive(Clone, Debug)]
 pub struct RedisFence {
     /// How the resource is named.
-    pub resource: KeyTemplate,
+    pub(crate) resource: KeyTemplate,
     /// Finds the token in the client's or the user's name. Without a pattern, the client's name has
     /// `fencing-token=N`.
-    pub pattern: Option<TokenPattern>,
+    pub(crate) pattern: Option<TokenPattern>,
     /// How the tokens are written.
-    pub format: TokenFormat,
+    pub(crate) format: TokenFormat,
     /// The largest step by which a token may raise the mark; `None` for no limit.
-    pub max_step: Option<u64>,
+    pub(crate) max_step: Option<u64>,
     /// Where a connection keeps its token for this fence, from 0. Fences with the same pattern and format can
     /// have the same slot.
-    pub slot: usize,
+    pub(crate) slot: usize,
 }
 
 impl Deref for RedisRule {

@@ -14,7 +14,7 @@ use self::options::{CommandOptions, is_keyword};
 
 /// All commands of a server.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct CommandTable {
+pub(crate) struct CommandTable {
     /// The commands with short names, which are most of them: see [`packed`].
     short: HashMap<u64, CommandSpec, foldhash::fast::FixedState>,
     long: CommandsByName,
@@ -25,62 +25,62 @@ type CommandsByName = HashMap<Box<[u8]>, CommandSpec>;
 
 /// A command, or a subcommand.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct CommandSpec {
+pub(crate) struct CommandSpec {
     /// The name in lower case. A subcommand has the name of its command before its own, as `config set`.
-    pub name: Box<str>,
+    pub(crate) name: Box<str>,
     /// The command's flags.
-    pub flags: CommandFlags,
+    pub(crate) flags: CommandFlags,
     /// Where the keys stand. Servers before version 7 don't say it.
-    pub specs: Box<[KeySpec]>,
+    pub(crate) specs: Box<[KeySpec]>,
     /// The places of the first and the last key, and the step between keys. Servers before version 7 say only
     /// this. All three are 0 if the command has no keys.
-    pub range: (i64, i64, i64),
+    pub(crate) range: (i64, i64, i64),
     /// The subcommands.
-    pub below: CommandsByName,
+    pub(crate) below: CommandsByName,
     /// The key's position and use in every call, if the command has exactly one key and never blocks.
-    pub usual: Option<SingleKeyCommand>,
+    pub(crate) usual: Option<SingleKeyCommand>,
 }
 
 /// A command that has exactly one key, always in the same place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SingleKeyCommand {
+pub(crate) struct SingleKeyCommand {
     /// The index of the word that is the key.
-    pub key: usize,
+    pub(crate) key: usize,
     /// Whether the command counts as a write.
-    pub write: bool,
+    pub(crate) write: bool,
     /// Whether the command may change the key.
-    pub changes: bool,
+    pub(crate) changes: bool,
 }
 
 /// The flags of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct CommandFlags {
+pub(crate) struct CommandFlags {
     /// The command may change data.
-    pub write: bool,
+    pub(crate) write: bool,
     /// The command never changes data.
-    pub readonly: bool,
+    pub(crate) readonly: bool,
     /// The command may wait for other clients.
-    pub blocking: bool,
+    pub(crate) blocking: bool,
     /// The command can have more keys than `range` says.
-    pub movable: bool,
+    pub(crate) movable: bool,
 }
 
 /// Where some keys of a command stand, and how the command uses them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct KeySpec {
+pub(crate) struct KeySpec {
     /// Where the search for the keys begins.
-    pub begin: BeginSearch,
+    pub(crate) begin: BeginSearch,
     /// Which words are keys, counted from there.
-    pub find: FindKeys,
+    pub(crate) find: FindKeys,
     /// How the command uses the keys.
-    pub access: KeyAccess,
+    pub(crate) access: KeyAccess,
     /// Whether there may be more keys than the server can describe.
-    pub incomplete: bool,
+    pub(crate) incomplete: bool,
 }
 
 /// Where the search for keys begins.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum BeginSearch {
+pub(crate) enum BeginSearch {
     /// At the word with this index.
     Index(i64),
     /// After this keyword. The search for it starts at the given index. If that is negative, it counts from
@@ -92,7 +92,7 @@ pub enum BeginSearch {
 
 /// Which words are keys, counted from where the search begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum FindKeys {
+pub(crate) enum FindKeys {
     /// All keys up to the last one.
     Range {
         /// The place of the last key. If it is negative, it counts from the end of the command.
@@ -118,7 +118,7 @@ pub enum FindKeys {
 
 /// How a command uses a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum KeyAccess {
+pub(crate) enum KeyAccess {
     /// The command only reads it.
     Read,
     /// The command may change it.
@@ -132,7 +132,7 @@ type KeyPositions = SmallVec<(usize, KeyAccess), 4>;
 
 /// The result of [`CommandSpec::touched`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum KeyLookup {
+pub(crate) enum KeyLookup {
     /// These words are the keys.
     Keys(KeyPositions),
     /// The keys are unknown.
@@ -143,7 +143,7 @@ pub enum KeyLookup {
 
 impl CommandTable {
     /// Adds a command.
-    pub fn add(&mut self, command: CommandSpec) {
+    pub(crate) fn add(&mut self, command: CommandSpec) {
         match packed(command.name.as_bytes()) {
             Some(name) => self.short.insert(name, command),
             None => self.long.insert(command.name.as_bytes().into(), command),
@@ -152,26 +152,26 @@ impl CommandTable {
 
     /// The number of commands.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.short.len() + self.long.len()
     }
 
     /// Whether there are no commands.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Finds a command by its first two words. If it has subcommands, the second word must name one of them.
     #[inline]
     #[must_use]
-    pub fn find(&self, first: &[u8], second: Option<&[u8]>) -> Option<&CommandSpec> {
+    pub(crate) fn find(&self, first: &[u8], second: Option<&[u8]>) -> Option<&CommandSpec> {
         self.find_top_level(first)?.resolve(second)
     }
 
     /// Whether there is a command with this first word.
     #[must_use]
-    pub fn knows(&self, first: &[u8]) -> bool {
+    pub(crate) fn knows(&self, first: &[u8]) -> bool {
         self.find_top_level(first).is_some()
     }
 
@@ -220,7 +220,7 @@ impl CommandSpec {
     /// Whether the command counts as a write. It does if the server says so. It also does if the server
     /// doesn't call it a read, and it may change some key.
     #[must_use]
-    pub fn writes(&self) -> bool {
+    pub(crate) fn writes(&self) -> bool {
         let changes = |spec: &KeySpec| spec.access == KeyAccess::Write;
         let has_undescribed_keys = self.specs.is_empty() && (self.flags.movable || self.range.0 > 0);
         // Servers before version 7 flag these neither as reads nor as writes.
@@ -233,7 +233,7 @@ impl CommandSpec {
     /// Whether the command runs a script or a function that may write. The table doesn't say what a script
     /// does.
     #[must_use]
-    pub fn is_script(&self) -> bool {
+    pub(crate) fn is_script(&self) -> bool {
         // A renamed script command is recognized by its shape: it has no write flag, and an argument gives the number
         // of its keys.
         let is_counted = |spec: &KeySpec| matches!(spec.find, FindKeys::Count { .. });
@@ -245,7 +245,7 @@ impl CommandSpec {
     /// The key of every call, if the command always has exactly one. [`CommandSpec::touched`] then finds this key in
     /// each call.
     #[must_use]
-    pub fn one_key(&self) -> Option<SingleKeyCommand> {
+    pub(crate) fn one_key(&self) -> Option<SingleKeyCommand> {
         let write = self.writes();
         let (at, last, step, access) = match &self.specs[..] {
             _ if self.options().is_some() => return None,
@@ -273,7 +273,7 @@ impl CommandSpec {
 
     /// Which words are keys, in a command of `count` words. `words` are those that have arrived.
     #[must_use]
-    pub fn touched(&self, words: &[&[u8]], count: usize) -> KeyLookup {
+    pub(crate) fn touched(&self, words: &[&[u8]], count: usize) -> KeyLookup {
         if let Some(options) = self.options() {
             return match words.len() == count {
                 true => KeyLookup::Keys(options.keys(words)),

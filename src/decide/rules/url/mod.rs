@@ -3,4 +3,4 @@
 
 pub(super) mod domains;
 pub(super) mod host;
-pub(super) mod path;
+pub(crate) mod path;

@@ -13,7 +13,7 @@ use crate::decide::rules::RuleMode;
 impl RequestClaims {
     /// The verdict on everything that was recorded so far.
     #[inline]
-    pub(crate) fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> Verdict {
         if (self.refusal.is_some() || self.has_conflict)
             && let Some(objection) = self.with_conflicts(self.refusal, None)
         {
@@ -27,7 +27,7 @@ impl RequestClaims {
     }
 
     /// Why the request is refused, or why the first rule that observes would refuse it.
-    pub(crate) fn objection(&self) -> Option<RuleObjection> {
+    pub fn objection(&self) -> Option<RuleObjection> {
         match self.verdict() {
             Verdict::Refuse(objection) => Some(objection),
             Verdict::Pass | Verdict::Observe | Verdict::Compare => {
@@ -130,13 +130,13 @@ impl RequestClaims {
     /// One claim for each resource, in the order in which the request names them. A resource has two claims if both
     /// an enforcing and an observing rule name it.
     #[inline]
-    pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = MergedClaim<'_>> + Clone {
+    pub fn all(&self) -> impl ExactSizeIterator<Item = MergedClaim<'_>> + Clone {
         self.resources.iter().map(|(name, terms)| terms.claim_on(name))
     }
 
     /// The claim with this index in [`RequestClaims::all`].
     #[inline]
-    pub(crate) fn get(&self, index: usize) -> Option<MergedClaim<'_>> {
+    pub fn get(&self, index: usize) -> Option<MergedClaim<'_>> {
         self.resources
             .get(index)
             .map(|(name, terms)| terms.claim_on(name))

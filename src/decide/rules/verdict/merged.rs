@@ -15,14 +15,14 @@ use crate::decide::rules::{MissingTokenPolicy, RuleMode};
 
 /// The result of merging all claims of a request on one resource.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct MergedClaim<'c> {
+pub struct MergedClaim<'c> {
     /// The resource's name.
-    pub(crate) resource: &'c str,
+    pub resource: &'c str,
     /// The lowest token that the request presents for the resource.
-    pub(crate) token: Option<Token>,
+    pub token: Option<Token>,
     /// What happens to a write without a token: the strictest `missing` setting among the claims without a token.
     pub(crate) missing: MissingTokenPolicy,
-    pub(crate) format: TokenFormat,
+    pub format: TokenFormat,
     /// The smallest `max_step`.
     pub(crate) max_step: Option<u64>,
     /// The index of the rule whose token or `missing` counts.
@@ -288,6 +288,6 @@ fn hash(name: &str) -> u64 {
 
 /// The largest number of resources that a request may name. The time to check a request grows with this number, and
 /// other clients wait meanwhile.
-pub const RESOURCES_MAX: usize = 10_000;
+pub(crate) const RESOURCES_MAX: usize = 10_000;
 /// The number of claims up to which a search without the index is faster.
 const LINEAR_SEARCH_MAX: usize = 16;

@@ -20,11 +20,9 @@ mod tests;
 use std::time::Duration;
 
 pub(super) use self::former::FormerClaim;
-pub(crate) use self::merged::MergedClaim;
-pub use self::merged::RESOURCES_MAX;
 use self::merged::{ClaimTerms, ClaimedResources, TooManyResourcesError};
-pub use self::objection::TOO_MANY_RESOURCES;
-pub(crate) use self::objection::{DetailedObjection, ObjectionKind, RuleObjection};
+pub(crate) use self::merged::{MergedClaim, RESOURCES_MAX};
+pub(crate) use self::objection::{DetailedObjection, ObjectionKind, RuleObjection, TOO_MANY_RESOURCES};
 use super::client_locks::TokenChoice;
 use super::raw_token::ParsedToken;
 use super::{
@@ -35,7 +33,7 @@ use crate::base::TokenFormat;
 
 /// What the rules say about a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// The request passes without a comparison.
     Pass,
     /// The request passes. Only rules that observe have claims or objections: see [`RequestClaims::observers`].
@@ -88,7 +86,7 @@ pub(crate) struct ObservingRule {
 
 /// All that the rules have found in one request. The buffers are used again for each request.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) struct RequestClaims {
+pub struct RequestClaims {
     resources: ClaimedResources,
     /// The most severe objection that refuses the request.
     refusal: Option<RuleObjection>,

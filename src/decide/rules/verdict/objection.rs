@@ -7,7 +7,7 @@ use crate::decide::rules::{RuleMode, RuleTerms};
 
 /// A reason to refuse a request, whatever the marks are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct RuleObjection {
+pub struct RuleObjection {
     pub(crate) kind: ObjectionKind,
     /// The index of the rule that objects, if there is one.
     pub(crate) rule: Option<usize>,
@@ -117,12 +117,12 @@ impl RuleObjection {
     }
 
     /// The reason that the client gets.
-    pub(crate) fn reason(&self) -> Reason {
+    pub fn reason(&self) -> Reason {
         self.reason_and_detail().0
     }
 
     /// The reason in words.
-    pub(crate) fn detail(&self) -> &'static str {
+    pub fn detail(&self) -> &'static str {
         self.reason_and_detail().1
     }
 
@@ -203,4 +203,4 @@ impl From<Box<DetailedObjection>> for RuleObjection {
 }
 
 /// The error for a command or a transaction that names too many resources.
-pub const TOO_MANY_RESOURCES: &str = "it names more than 10000 resources at once; split it";
+pub(crate) const TOO_MANY_RESOURCES: &str = "it names more than 10000 resources at once; split it";

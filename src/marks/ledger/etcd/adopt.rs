@@ -40,18 +40,18 @@ pub struct PrefixSummary {
     /// The id of the cluster in which the prefix was created or adopted.
     pub made_in: Option<String>,
     /// etcd's revision.
-    pub revision: i64,
+    pub(crate) revision: i64,
 }
 
 /// The result of an adoption.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct AdoptionResult {
+pub(crate) struct AdoptionResult {
     /// The cluster that the prefix belongs to from now on.
     pub cluster: String,
     /// The cluster that the prefix belonged to before, if any.
-    pub from: Option<String>,
+    pub(crate) from: Option<String>,
     /// etcd's revision after the adoption.
-    pub revision: i64,
+    pub(crate) revision: i64,
 }
 
 impl PrefixReader {
@@ -120,7 +120,7 @@ impl PrefixReader {
     ///
     /// # Errors
     /// The same as for [`PrefixReader::scan`].
-    pub fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, EtcdOpenError> {
+    pub(crate) fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, EtcdOpenError> {
         self.runtime
             .block_on(audit_trail(&self.cluster, limit, self.view.revision))
             .map_err(EtcdOpenError::from)

@@ -11,7 +11,7 @@ use super::probe::WriteProbe;
 
 /// A handle to the health of etcd and of the other gates. The default is for a gate that keeps no tokens in etcd.
 #[derive(Clone, Default)]
-pub(crate) struct EtcdHealth {
+pub struct EtcdHealth {
     pub(super) probe: Arc<WriteProbe>,
     /// Set only with `store.active: all`.
     pub(super) group_state: Option<Arc<GroupState>>,

@@ -47,7 +47,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
-pub use self::adopt::{AdoptionResult, PrefixReader, PrefixSummary, adopt};
+pub use self::adopt::{PrefixReader, adopt};
 use self::all::{DeclareError, GroupLedgerHandle};
 pub(crate) use self::all::{GateStatus, GateStatusKind, RulesCheck, WaitingChange};
 use self::cluster::EtcdCluster;
@@ -57,7 +57,7 @@ use self::leases::OwnerLeases;
 use self::lifecycle::AgentLifecycle;
 pub(crate) use self::metadata::open_metadata;
 use self::one::sessions::OwnerSessions;
-pub use self::open_error::EtcdOpenError;
+pub(crate) use self::open_error::EtcdOpenError;
 use self::probe::WriteProbe;
 use self::quota::{DatabaseSize, DatabaseSizes};
 pub use self::settings::{EtcdLedgerLogin, EtcdLedgerSettings};
@@ -145,7 +145,7 @@ impl EtcdAgent {
     ///
     /// # Errors
     /// [`EtcdOpenError`] if the settings can't be used.
-    pub(crate) fn start(
+    pub fn start(
         settings: EtcdLedgerSettings,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
         events: UnboundedSender<OwnershipEvent>,

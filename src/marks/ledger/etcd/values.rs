@@ -21,58 +21,58 @@ use crate::marks::ledger::{AuditEntry, Floor, Floors, Mark, RaiseRecord, ResetAu
 
 /// The format number of the values. It names the oldest format whose readers understand them. A new field that older
 /// readers may ignore keeps the number, so that an older and a newer gate can hand over to each other.
-pub const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 /// The format of `floors`, and of `identity` once there are floors. Every version reads `identity` first, so
 /// a version that would ignore the floors stops there.
-pub const FORMAT_FLOORS: u32 = 2;
+pub(crate) const FORMAT_FLOORS: u32 = 2;
 /// The format of `marker` with `store.active: all`, and of the keys that exist only in that mode. Every version reads
 /// `marker` before it does anything, so a version that doesn't know this mode stops there.
-pub const FORMAT_ALL: u32 = 3;
+pub(crate) const FORMAT_ALL: u32 = 3;
 /// The longest name of a resource, in bytes. The request that raises a mark holds the name three times, and
 /// etcd takes requests of 1.5 MiB.
 pub const NAME_BYTES_MAX: usize = 128 * 1024;
 
 /// The keys below one prefix.
 #[derive(Clone, Debug)]
-pub struct PrefixKeys {
+pub(crate) struct PrefixKeys {
     prefix: String,
 }
 
 impl PrefixKeys {
     /// The keys below `prefix`, which ends with a slash.
-    pub fn below(prefix: &str) -> PrefixKeys {
+    pub(crate) fn below(prefix: &str) -> PrefixKeys {
         PrefixKeys {
             prefix: prefix.to_owned(),
         }
     }
 
     /// Any key below the prefix.
-    pub fn at(&self, rest: &str) -> String {
+    pub(crate) fn at(&self, rest: &str) -> String {
         format!("{}{rest}", self.prefix)
     }
 
     /// The key that names the owner of the prefix. etcd deletes it when that gate's lease ends.
-    pub fn owner(&self) -> String {
+    pub(crate) fn owner(&self) -> String {
         format!("{}owner", self.prefix)
     }
 
     /// The key that says how the last run has ended.
-    pub fn marker(&self) -> String {
+    pub(crate) fn marker(&self) -> String {
         format!("{}marker", self.prefix)
     }
 
     /// The key that names the cluster which the prefix belongs to.
-    pub fn identity(&self) -> String {
+    pub(crate) fn identity(&self) -> String {
         format!("{}identity", self.prefix)
     }
 
     /// The key with all floors.
-    pub fn floors(&self) -> String {
+    pub(crate) fn floors(&self) -> String {
         format!("{}floors", self.prefix)
     }
 
     /// The beginning of the keys of all sessions. The colon keeps them apart from keys below a longer `store.prefix`.
-    pub fn sessions(&self) -> String {
+    pub(crate) fn sessions(&self) -> String {
         format!("{}session:", self.prefix)
     }
 
@@ -82,29 +82,29 @@ impl PrefixKeys {
     }
 
     /// The key of the mark of the resource `name`. For a prefix of names, it returns the prefix of their keys.
-    pub fn mark(&self, name: &str) -> String {
+    pub(crate) fn mark(&self, name: &str) -> String {
         format!("{}mark/{name}", self.prefix)
     }
 
     /// The name of the resource in a mark's key.
-    pub fn name<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+    pub(crate) fn name<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
         key.strip_prefix(self.prefix.as_bytes())?.strip_prefix(b"mark/")
     }
 
     /// One entry of the audit trail. The number has a fixed length, so that the keys are in the right order.
-    pub fn audit(&self, sequence: u64) -> String {
+    pub(crate) fn audit(&self, sequence: u64) -> String {
         format!("{}audit/{sequence:020}", self.prefix)
     }
 
     /// The range of keys that holds the audit trail: its start, and the key after its end.
-    pub fn audit_range(&self) -> (Vec<u8>, Vec<u8>) {
+    pub(crate) fn audit_range(&self) -> (Vec<u8>, Vec<u8>) {
         let start = format!("{}audit/", self.prefix).into_bytes();
         let end = prefix_range_end(&start);
         (start, end)
     }
 
     /// The number in the key of an audit entry.
-    pub fn sequence(&self, key: &[u8]) -> Option<u64> {
+    pub(crate) fn sequence(&self, key: &[u8]) -> Option<u64> {
         let digits = key
             .strip_prefix(self.prefix.as_bytes())?
             .strip_prefix(b"audit/")?;
@@ -113,7 +113,7 @@ impl PrefixKeys {
 }
 
 /// The first key after all keys that start with `prefix`.
-pub fn prefix_range_end(prefix: &[u8]) -> Vec<u8> {
+pub(crate) fn prefix_range_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < u8::MAX {
@@ -127,32 +127,32 @@ pub fn prefix_range_end(prefix: &[u8]) -> Vec<u8> {
 
 /// The value of `owner`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
-pub struct OwnerValue {
-    pub format: u32,
+pub(crate) struct OwnerValue {
+    pub(crate) format: u32,
     /// Drawn at random each time a gate tries to become the owner, so that it recognizes its own key.
-    pub id: String,
+    pub(crate) id: String,
     /// The gate's display name: host and process.
-    pub who: String,
-    pub since_ms: u64,
+    pub(crate) who: String,
+    pub(crate) since_ms: u64,
 }
 
 /// The value of `marker`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
-pub struct MarkerValue {
-    pub format: u32,
-    pub clean: bool,
-    pub settle_after_ms: u64,
+pub(crate) struct MarkerValue {
+    pub(crate) format: u32,
+    pub(crate) clean: bool,
+    pub(crate) settle_after_ms: u64,
     /// How long an owner may still send writes after its key was deleted. Zero if all owners have recorded their
     /// stop. Earlier versions don't write this field.
     #[serde(default)]
-    pub owner_ttl_ms: Option<u64>,
+    pub(crate) owner_ttl_ms: Option<u64>,
     /// The [`OwnerValue::id`] of the owner that wrote the marker.
-    pub by: String,
-    pub at_ms: u64,
+    pub(crate) by: String,
+    pub(crate) at_ms: u64,
 }
 
 impl MarkerValue {
-    pub fn new(marker: RunMarker, owner_ttl: Duration, by: &str, at_ms: u64) -> MarkerValue {
+    pub(crate) fn new(marker: RunMarker, owner_ttl: Duration, by: &str, at_ms: u64) -> MarkerValue {
         MarkerValue {
             format: FORMAT,
             clean: marker.clean,
@@ -163,11 +163,11 @@ impl MarkerValue {
         }
     }
 
-    pub fn owner_ttl(&self) -> Option<Duration> {
+    pub(crate) fn owner_ttl(&self) -> Option<Duration> {
         self.owner_ttl_ms.map(Duration::from_millis)
     }
 
-    pub fn marker(&self) -> RunMarker {
+    pub(crate) fn marker(&self) -> RunMarker {
         RunMarker {
             clean: self.clean,
             settle_after: Duration::from_millis(self.settle_after_ms),
@@ -177,20 +177,20 @@ impl MarkerValue {
 
 /// The value of `identity`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
-pub struct IdentityValue {
-    pub format: u32,
+pub(crate) struct IdentityValue {
+    pub(crate) format: u32,
     /// The id of the etcd cluster that the prefix was made in, or was adopted in, in hex.
-    pub cluster: String,
+    pub(crate) cluster: String,
     /// Drawn at random when the prefix is made, and with each adoption.
-    pub adoption: String,
+    pub(crate) adoption: String,
     /// The adoptions before this one. An older copy of the prefix has one of them as its `adoption`.
     #[serde(default)]
-    pub earlier: Vec<String>,
-    pub at_ms: u64,
+    pub(crate) earlier: Vec<String>,
+    pub(crate) at_ms: u64,
 }
 
 impl IdentityValue {
-    pub fn new(cluster: u64, at_ms: u64) -> IdentityValue {
+    pub(crate) fn new(cluster: u64, at_ms: u64) -> IdentityValue {
         IdentityValue {
             format: FORMAT,
             cluster: format_cluster_id(cluster),
@@ -211,7 +211,7 @@ impl IdentityValue {
     }
 
     /// This identity after an operator has adopted the prefix in `cluster`.
-    pub fn adopted(self, cluster: u64, at_ms: u64) -> IdentityValue {
+    pub(crate) fn adopted(self, cluster: u64, at_ms: u64) -> IdentityValue {
         let mut earlier = self.earlier;
         earlier.push(self.adoption);
         IdentityValue {
@@ -278,12 +278,12 @@ pub(super) fn write_mark(mark: &Mark, raised_by: Option<&RaiseRecord>) -> Vec<u8
     })
 }
 
-pub fn read_mark(value: &[u8]) -> Result<Mark, ValueDecodeError> {
+pub(crate) fn read_mark(value: &[u8]) -> Result<Mark, ValueDecodeError> {
     let value: StoredMarkValue = read(value)?;
     mark_of(&value.token, &value.token_format, value.raised_at_ms)
 }
 
-pub fn write_floors(floors: &Floors) -> Vec<u8> {
+pub(crate) fn write_floors(floors: &Floors) -> Vec<u8> {
     let value = |Floor { pattern, mark }: &Floor| FloorValue {
         pattern: pattern.to_string(),
         token: mark.format.show(mark.token).to_string(),
@@ -296,7 +296,7 @@ pub fn write_floors(floors: &Floors) -> Vec<u8> {
     })
 }
 
-pub fn read_floors(value: &[u8]) -> Result<Floors, ValueDecodeError> {
+pub(crate) fn read_floors(value: &[u8]) -> Result<Floors, ValueDecodeError> {
     let mut floors = Floors::default();
     for value in read_up_to::<FloorsValue>(FORMAT_FLOORS, value)?.floors {
         let pattern = NamePattern::parse(&value.pattern).ok_or_else(|| {
@@ -308,7 +308,7 @@ pub fn read_floors(value: &[u8]) -> Result<Floors, ValueDecodeError> {
     Ok(floors)
 }
 
-pub fn read_marker(value: &[u8]) -> Result<MarkerValue, ValueDecodeError> {
+pub(crate) fn read_marker(value: &[u8]) -> Result<MarkerValue, ValueDecodeError> {
     let marker: MarkerValue = read_up_to(FORMAT_ALL, value)?;
     match marker.format {
         FORMAT | FORMAT_ALL => Ok(marker),
@@ -324,22 +324,22 @@ struct SessionValue {
     record: SessionRecord,
 }
 
-pub fn write_session(session: &StoreSession) -> Vec<u8> {
+pub(crate) fn write_session(session: &StoreSession) -> Vec<u8> {
     json(&SessionValue {
         format: FORMAT,
         record: session.clone().into(),
     })
 }
 
-pub fn read_session(value: &[u8]) -> Result<SessionRecord, ValueDecodeError> {
+pub(crate) fn read_session(value: &[u8]) -> Result<SessionRecord, ValueDecodeError> {
     Ok(read::<SessionValue>(value)?.record)
 }
 
-pub fn read_identity(value: &[u8]) -> Result<IdentityValue, ValueDecodeError> {
+pub(crate) fn read_identity(value: &[u8]) -> Result<IdentityValue, ValueDecodeError> {
     read_up_to(FORMAT_FLOORS, value)
 }
 
-pub fn write_reset(name: &str, mark: &Mark, audit: &ResetAudit) -> Vec<u8> {
+pub(crate) fn write_reset(name: &str, mark: &Mark, audit: &ResetAudit) -> Vec<u8> {
     json(&AuditValue {
         format: FORMAT,
         kind: "reset".to_owned(),
@@ -353,7 +353,7 @@ pub fn write_reset(name: &str, mark: &Mark, audit: &ResetAudit) -> Vec<u8> {
     })
 }
 
-pub fn write_adoption(reason: &str, by: &str, at_ms: u64) -> Vec<u8> {
+pub(crate) fn write_adoption(reason: &str, by: &str, at_ms: u64) -> Vec<u8> {
     json(&AuditValue {
         format: FORMAT,
         kind: "adopt".to_owned(),
@@ -365,7 +365,7 @@ pub fn write_adoption(reason: &str, by: &str, at_ms: u64) -> Vec<u8> {
 }
 
 /// An entry of the audit trail; `None` if it records an adoption.
-pub fn read_audit(sequence: u64, value: &[u8]) -> Result<Option<AuditEntry>, ValueDecodeError> {
+pub(crate) fn read_audit(sequence: u64, value: &[u8]) -> Result<Option<AuditEntry>, ValueDecodeError> {
     let value: AuditValue = read(value)?;
     match value.kind.as_str() {
         "adopt" => return Ok(None),
@@ -388,7 +388,7 @@ pub fn read_audit(sequence: u64, value: &[u8]) -> Result<Option<AuditEntry>, Val
     }))
 }
 
-pub fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, ValueDecodeError> {
+pub(crate) fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, ValueDecodeError> {
     let format = TokenFormat::named(format)
         .ok_or_else(|| ValueDecodeError::Unreadable(format!("the token format {format:?} is unknown")))?;
     let token: Token = format.parse(token.as_bytes()).map_err(|_| {
@@ -403,7 +403,7 @@ pub fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, Val
 
 /// Why a value can't be read.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ValueDecodeError {
+pub(crate) enum ValueDecodeError {
     /// The value has another format.
     Format(u64),
     /// fencegate never writes such a value.
@@ -417,11 +417,11 @@ struct FormatField {
 
 /// Reads a value of the format [`FORMAT`], or of an older one. The format number is read first, because everything else
 /// may look different in a newer format.
-pub fn read<T: DeserializeOwned>(value: &[u8]) -> Result<T, ValueDecodeError> {
+pub(crate) fn read<T: DeserializeOwned>(value: &[u8]) -> Result<T, ValueDecodeError> {
     read_up_to(FORMAT, value)
 }
 
-pub fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, ValueDecodeError> {
+pub(crate) fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, ValueDecodeError> {
     let unreadable = |error: serde_json::Error| ValueDecodeError::Unreadable(error.to_string());
     let versioned: FormatField = serde_json::from_slice(value).map_err(unreadable)?;
     if !(1..=u64::from(newest)).contains(&versioned.format) {
@@ -431,7 +431,7 @@ pub fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, V
 }
 
 /// Decodes the value of a key with `read`. The error names the key.
-pub fn read_key<T>(
+pub(crate) fn read_key<T>(
     kv: &KeyValue,
     read: impl FnOnce(&[u8]) -> Result<T, ValueDecodeError>,
 ) -> Result<T, EtcdOpenError> {
@@ -442,17 +442,17 @@ pub fn read_key<T>(
     })
 }
 
-pub fn json<T: Serialize>(value: &T) -> Vec<u8> {
+pub(crate) fn json<T: Serialize>(value: &T) -> Vec<u8> {
     serde_json::to_vec(value).expect("these values are text and numbers")
 }
 
 /// A cluster's id as `etcdctl --hex` shows it.
-pub fn format_cluster_id(id: u64) -> String {
+pub(crate) fn format_cluster_id(id: u64) -> String {
     format!("{id:016x}")
 }
 
 /// 64 random bits, not all zero.
-pub fn random_number() -> u64 {
+pub(crate) fn random_number() -> u64 {
     use std::hash::{BuildHasher, RandomState};
     // Each `RandomState` has other keys, which come from the system.
     RandomState::new().hash_one(std::process::id()).max(1)

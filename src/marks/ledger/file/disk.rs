@@ -405,7 +405,7 @@ const PAGE: usize = 4096;
 const MAGIC: &[u8] = b"fencegate marks\n";
 /// The format number of the whole file. It names the oldest format whose readers understand the file. A change
 /// that older readers may ignore keeps the number, so that an older fencegate can still read the file.
-pub const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 1;
 /// The format number while the marker's slot in our page is in use. The rest is as in [`VERSION`].
 const VERSION_MARKED: u32 = 2;
 /// The format of a file that may have floors. A version that ignored them would admit stale tokens.

@@ -31,7 +31,7 @@ impl OfflineLedger {
     ///
     /// # Errors
     /// [`FileOpenError`]: there is no ledger, a gate uses it, or it can't be trusted.
-    pub(crate) fn read(path: &Path) -> Result<(LedgerContents, u32), FileOpenError> {
+    pub fn read(path: &Path) -> Result<(LedgerContents, u32), FileOpenError> {
         let (file, _lock) = LockedFolder::lock_shared(path)?;
         MarksFile::open_read_only(&file)
             .and_then(|disk| contents(|on_mark| MarksDatabase::open_read_only(disk, on_mark)))

@@ -225,7 +225,9 @@ fn after_a_run_that_kept_no_record_all_wait_and_the_sessions_still_count() {
             let clean = false;
             let settle_after = SETTLE;
             assert_eq!(contents.found, RunMarker { clean, settle_after });
-            offline.change(&[raise("b")], &contents.floors, contents.found).unwrap();
+            offline
+                .change(&[raise("b")], &contents.floors, contents.found)
+                .unwrap();
         }),
         ("a lost lock file", &|folder| {
             std::fs::remove_file(folder.join("lock")).unwrap()

@@ -53,17 +53,17 @@ use crate::report::GateReport;
 use crate::wire::http1::RequestHead;
 
 /// Handles one request of a client, under the configuration that was current when the request began.
-pub struct RequestHandler<'a, S> {
-    pub gate: &'a Arc<HttpGate>,
-    pub core: &'a HttpCore,
-    pub peer: &'a HttpPeer,
-    pub side: &'a mut S,
-    pub space: &'a mut RequestWorkspace,
+pub(crate) struct RequestHandler<'a, S> {
+    pub(crate) gate: &'a Arc<HttpGate>,
+    pub(crate) core: &'a HttpCore,
+    pub(crate) peer: &'a HttpPeer,
+    pub(crate) side: &'a mut S,
+    pub(crate) space: &'a mut RequestWorkspace,
 }
 
 impl<S: ClientSide> RequestHandler<'_, S> {
     /// Serves one request, whose head has come.
-    pub async fn handle(&mut self) -> AfterRequest {
+    pub(crate) async fn handle(&mut self) -> AfterRequest {
         let mut plan = match self.read_head() {
             Ok(plan) => plan,
             Err(why) => return Box::pin(self.refuse_head(why)).await,
@@ -127,10 +127,10 @@ impl<S: ClientSide> RequestHandler<'_, S> {
 
 /// Buffers and state that a client's requests reuse, one request after the other.
 #[derive(Debug, Default)]
-pub struct RequestWorkspace {
-    pub alarm: DeadlineTimer,
+pub(crate) struct RequestWorkspace {
+    pub(crate) alarm: DeadlineTimer,
     /// Bytes for the backend.
-    pub outbox: ByteBuf,
+    pub(crate) outbox: ByteBuf,
     /// The resources and tokens that the rules have found in the current request.
     scratch: RuleScratch,
     /// A backend connection that was authenticated for this client. No other client may use it.
@@ -150,7 +150,7 @@ pub struct RequestWorkspace {
 
 impl RequestWorkspace {
     /// Clears the workspace, so that another client can use it.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.dedicated_conn = None;
         self.login.clear();
         self.login.shrink_to(crate::base::buf::BUF_MIN);

@@ -85,7 +85,7 @@ const FLUSH_MAX: Duration = Duration::from_secs(10);
 
 impl<'a, S: ClientSide> RequestHandler<'a, S> {
     /// Refuses a request whose head could not be read.
-    pub async fn refuse_unparsed_head(&mut self, rejection: HttpRefusal) -> AfterRequest {
+    pub(crate) async fn refuse_unparsed_head(&mut self, rejection: HttpRefusal) -> AfterRequest {
         self.space.log_info.clear();
         self.refuse(RefusedRequest::of_unparsed_head(rejection)).await
     }

@@ -7,17 +7,17 @@ use crate::base::percent;
 use crate::wire::http1::{find_head_end, trailer_fields};
 
 /// A head in parts that can be changed.
-pub struct EditableHead<'a> {
-    pub method: &'a str,
-    pub path: Cow<'a, str>,
+pub(crate) struct EditableHead<'a> {
+    pub(crate) method: &'a str,
+    pub(crate) path: Cow<'a, str>,
     /// The parts of the query, as the client wrote them.
     parameters: Vec<&'a str>,
-    pub fields: Vec<(&'a str, Cow<'a, [u8]>)>,
+    pub(crate) fields: Vec<(&'a str, Cow<'a, [u8]>)>,
 }
 
 impl<'a> EditableHead<'a> {
     /// Reads a head that the gate itself has written. Also returns the bytes behind it.
-    pub fn read(request: &'a [u8]) -> (EditableHead<'a>, &'a [u8]) {
+    pub(crate) fn read(request: &'a [u8]) -> (EditableHead<'a>, &'a [u8]) {
         const CHECKED: &str = "the gate has written this head from a request that it has parsed";
         let (head, body) = request.split_at(find_head_end(request, 0).expect(CHECKED));
         let (line, lines) = head.split_at(memchr::memchr(b'\n', head).expect(CHECKED));
@@ -41,16 +41,16 @@ impl<'a> EditableHead<'a> {
     }
 
     /// Whether the query has a parameter with one of these names.
-    pub fn has_parameter(&self, names: &[&str]) -> bool {
+    pub(crate) fn has_parameter(&self, names: &[&str]) -> bool {
         self.parameters.iter().any(|parameter| is_named(parameter, names))
     }
 
-    pub fn remove_parameters(&mut self, names: &[&str]) {
+    pub(crate) fn remove_parameters(&mut self, names: &[&str]) {
         self.parameters.retain(|parameter| !is_named(parameter, names));
     }
 
     /// The values of all fields of this name.
-    pub fn values(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn values(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
         let named = self
             .fields
             .iter()
@@ -59,13 +59,13 @@ impl<'a> EditableHead<'a> {
     }
 
     /// The field's value, if there is exactly one field of this name.
-    pub fn single_field(&self, name: &'static str) -> Option<&[u8]> {
+    pub(crate) fn single_field(&self, name: &'static str) -> Option<&[u8]> {
         let mut values = self.values(name);
         values.next().filter(|_| values.next().is_none())
     }
 
     /// Removes all fields of this name, and returns their values.
-    pub fn take(&mut self, name: &str) -> Vec<Cow<'a, [u8]>> {
+    pub(crate) fn take(&mut self, name: &str) -> Vec<Cow<'a, [u8]>> {
         let taken = self
             .fields
             .extract_if(.., |field| field.0.eq_ignore_ascii_case(name));
@@ -73,13 +73,13 @@ impl<'a> EditableHead<'a> {
     }
 
     /// Replaces all fields of this name.
-    pub fn set(&mut self, name: &'static str, value: impl Into<Vec<u8>>) {
+    pub(crate) fn set(&mut self, name: &'static str, value: impl Into<Vec<u8>>) {
         self.take(name);
         self.fields.push((name, value.into().into()));
     }
 
     /// The query with its `?`; empty if there is none.
-    pub fn query(&self) -> String {
+    pub(crate) fn query(&self) -> String {
         match self.parameters.is_empty() {
             true => String::new(),
             false => format!("?{}", self.parameters.join("&")),
@@ -87,7 +87,7 @@ impl<'a> EditableHead<'a> {
     }
 
     /// The head, with `body` behind it.
-    pub fn to_bytes(&self, body: &[u8]) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self, body: &[u8]) -> Vec<u8> {
         let mut out = format!("{} {}{} HTTP/1.1\r\n", self.method, self.path, self.query()).into_bytes();
         for (name, value) in &self.fields {
             for part in [name.as_bytes(), b": ", &value[..], b"\r\n"] {
@@ -101,7 +101,7 @@ impl<'a> EditableHead<'a> {
 }
 
 /// Whether a client can log in with this field. Some backends read `_` as `-`.
-pub fn is_credential_field(name: &str) -> bool {
+pub(crate) fn is_credential_field(name: &str) -> bool {
     let plain = |byte: u8| {
         if byte == b'_' {
             b'-'

@@ -38,7 +38,7 @@ section! {
 
 section! {
     /// HTTP Basic authentication.
-    pub struct BasicAuthKeys = "basic" {
+    pub(crate) struct BasicAuthKeys = "basic" {
         /// The user's name.
         username: UserName => "gate",
         /// The file with the user's password.
@@ -48,7 +48,7 @@ section! {
 
 section! {
     /// A bearer token.
-    pub struct BearerAuthKeys = "bearer" {
+    pub(crate) struct BearerAuthKeys = "bearer" {
         /// The file with the bearer token.
         token_file: File => "/run/secrets/store",
     }
@@ -56,7 +56,7 @@ section! {
 
 section! {
     /// Keys for S3.
-    pub struct S3CredentialKeys = "s3" {
+    pub(crate) struct S3CredentialKeys = "s3" {
         /// The file with the access key ID. It is required, unless web_identity or credential_process gives the keys.
         access_key_file: Optional<File> => "/run/secrets/access-key",
         /// The file with the secret access key. It is required with access_key_file.
@@ -78,9 +78,9 @@ section! {
 
 scalars! {
     /// A user's name in HTTP Basic authentication.
-    UserName(String): "a user's name", "names", ScalarForm::Text, user_name;
+    pub(crate) UserName(String): "a user's name", "names", ScalarForm::Text, user_name;
     /// The name of a region or a host.
-    PlainName(String): "a name", "names", ScalarForm::Text, plain_name;
+    pub(crate) PlainName(String): "a name", "names", ScalarForm::Text, plain_name;
 }
 
 impl HttpCredentialKeys {

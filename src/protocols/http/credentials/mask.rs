@@ -4,7 +4,7 @@
 
 /// How far the XML of an error has been read.
 #[derive(Debug, Default)]
-pub struct S3ErrorMask {
+pub(crate) struct S3ErrorMask {
     position: XmlPosition,
     /// The start of the last tag.
     tag: Vec<u8>,
@@ -41,7 +41,7 @@ impl S3ErrorMask {
     }
 
     /// The next piece of the body, as the client may see it.
-    pub fn apply(&mut self, piece: &[u8]) -> Vec<u8> {
+    pub(crate) fn apply(&mut self, piece: &[u8]) -> Vec<u8> {
         piece
             .iter()
             .map(|&byte| if self.shows(byte) { byte } else { b'*' })

@@ -17,9 +17,9 @@ use std::time::SystemTime;
 
 pub(crate) use self::chunks::SignedChunks;
 use self::head::EditableHead;
-pub use self::head::is_credential_field;
-pub use self::keys::HttpCredentialKeys;
-pub use self::mask::S3ErrorMask;
+pub(crate) use self::head::is_credential_field;
+pub(crate) use self::keys::HttpCredentialKeys;
+pub(crate) use self::mask::S3ErrorMask;
 use self::s3::{S3KeySource, S3Signer};
 use super::gate_response::HttpRefusal;
 use crate::base::{ByteBuf, Reason, Secret};
@@ -73,7 +73,7 @@ impl UpstreamAuth {
     ///
     /// # Errors
     /// The request can't be signed.
-    pub fn authorize(&self, outbox: &mut ByteBuf) -> Result<(), HttpRefusal> {
+    pub(crate) fn authorize(&self, outbox: &mut ByteBuf) -> Result<(), HttpRefusal> {
         let (mut head, body) = EditableHead::read(outbox.filled());
         match self {
             UpstreamAuth::Fixed(scheme, secret) => {
@@ -109,7 +109,7 @@ impl UpstreamAuth {
 
     /// The mask for the body of a response with this status, if the body could show the credentials.
     #[must_use]
-    pub fn mask(&self, status: u16) -> Option<Box<S3ErrorMask>> {
+    pub(crate) fn mask(&self, status: u16) -> Option<Box<S3ErrorMask>> {
         S3ErrorMask::for_status(status).filter(|_| matches!(self, UpstreamAuth::S3(_)))
     }
 }

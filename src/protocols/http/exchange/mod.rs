@@ -45,16 +45,16 @@ use crate::wire::http1::BodyReader;
 
 /// The result of an exchange whose client has received its response.
 #[derive(Debug)]
-pub struct CompletedExchange {
+pub(crate) struct CompletedExchange {
     /// What the client's connection does next.
-    pub next: AfterRequest,
+    pub(crate) next: AfterRequest,
     /// The backend's connection, if only this client may use it from now on.
-    pub dedicated_conn: Option<UpstreamConn>,
+    pub(crate) dedicated_conn: Option<UpstreamConn>,
 }
 
 /// Why the client has not got the backend's response.
 #[derive(Debug)]
-pub enum ExchangeError<'k> {
+pub(crate) enum ExchangeError<'k> {
     /// The client has left or doesn't read, or its response was cut short. Its connection must be reset.
     Reset,
     /// Nothing has gone to the client yet. It gets this response of the gate's own.
@@ -79,18 +79,18 @@ pub(super) struct ExchangeSummary {
 
 /// What an exchange needs to know about its request.
 #[derive(Clone, Copy, Debug)]
-pub struct RequestInfo<'a> {
+pub(crate) struct RequestInfo<'a> {
     /// The facts of its head.
-    pub facts: RequestFacts,
+    pub(crate) facts: RequestFacts,
     /// Decides whether its backend connection is reserved for lock holders afterwards.
     pub(crate) priority: ReservePriority,
     /// The resources and tokens that the rules have found in the request.
-    pub names: &'a RuleScratch,
+    pub(crate) names: &'a RuleScratch,
     /// The rule that matches the request.
-    pub rule: Option<&'a HttpRule>,
+    pub(crate) rule: Option<&'a HttpRule>,
     /// The gate's address as the client has named it. It is set only for a write, or if the listener has
     /// `upstream.host`.
-    pub origin: &'a RequestOrigin,
+    pub(crate) origin: &'a RequestOrigin,
     /// Its method and its path, for the log.
     pub(super) log_info: &'a RequestLogInfo,
 }
@@ -278,7 +278,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
     ///
     /// # Errors
     /// The client has not got the backend's response.
-    pub async fn run(&mut self) -> Result<CompletedExchange, ExchangeError<'k>> {
+    pub(crate) async fn run(&mut self) -> Result<CompletedExchange, ExchangeError<'k>> {
         let mut busy_turns = 0;
         loop {
             let request_moved = !self.is_sent && (self.pull_request()? | self.push_request()?);

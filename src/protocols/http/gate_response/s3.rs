@@ -13,7 +13,7 @@ use crate::base::Reason;
 
 /// A new id for a refused request. It appears in the response and in the log.
 #[must_use]
-pub fn request_id() -> String {
+pub(crate) fn request_id() -> String {
     // Each process starts at a random number, so that the logs of two runs don't share ids.
     static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(0u8)));
     format!("{:016X}", NEXT.fetch_add(1, Ordering::Relaxed))

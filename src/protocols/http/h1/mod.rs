@@ -29,7 +29,7 @@ struct Http1Connection<'a> {
 
 /// Serves a connection until it ends. If the client speaks HTTP/2 from its first byte on, this returns the
 /// connection with the bytes that have come.
-pub async fn serve(
+pub(crate) async fn serve(
     current_gate: &CurrentGate<Http>,
     serving: Arc<GateOnCore<Http>>,
     stream: NetStream,

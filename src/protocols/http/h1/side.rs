@@ -27,12 +27,12 @@ const CHUNKED_BUFFER_MAX: usize = 32 * 1024;
 
 /// A client connection that speaks HTTP/1.1.
 #[derive(Debug)]
-pub struct Http1Side {
-    pub stream: NetStream,
+pub(crate) struct Http1Side {
+    pub(crate) stream: NetStream,
     /// Bytes from the client.
-    pub inbox: ByteBuf,
+    pub(crate) inbox: ByteBuf,
     /// Bytes for the client.
-    pub reply: ByteBuf,
+    pub(crate) reply: ByteBuf,
     /// The piece of the response that follows `reply`.
     spliced: SplicedPiece,
     /// The length of the current request's head (request line and headers) at the start of the inbox. Zero once the
@@ -47,7 +47,7 @@ pub struct Http1Side {
 
 impl Http1Side {
     /// A connection that has carried no request.
-    pub fn new(stream: NetStream) -> Http1Side {
+    pub(crate) fn new(stream: NetStream) -> Http1Side {
         Http1Side {
             stream,
             inbox: ByteBuf::default(),
@@ -61,7 +61,7 @@ impl Http1Side {
     }
 
     /// Begins a request. The inbox begins with its head.
-    pub fn begin_request(&mut self, head_len: usize) {
+    pub(crate) fn begin_request(&mut self, head_len: usize) {
         self.head_len = head_len;
         self.upload = None;
         self.version = HttpVersion::V11;

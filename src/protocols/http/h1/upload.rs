@@ -11,17 +11,17 @@ use crate::wire::http1::{
 
 /// A request's body on its way.
 #[derive(Debug)]
-pub struct Http1Upload {
-    pub body: BodyReader,
-    pub is_chunked: bool,
-    pub first_byte: Option<u8>,
+pub(crate) struct Http1Upload {
+    pub(crate) body: BodyReader,
+    pub(crate) is_chunked: bool,
+    pub(crate) first_byte: Option<u8>,
     /// After a malformed body, the start of the next request is unknown. So the connection can't take another one.
     is_malformed: bool,
 }
 
 impl Http1Upload {
     /// A body that has not begun. Its trailers may have `trailer_bytes_max` bytes.
-    pub fn new(framing: BodyFraming, trailer_bytes_max: usize) -> Http1Upload {
+    pub(crate) fn new(framing: BodyFraming, trailer_bytes_max: usize) -> Http1Upload {
         Http1Upload {
             body: BodyReader::new(framing, trailer_bytes_max),
             is_chunked: framing == BodyFraming::Chunked,
@@ -31,12 +31,12 @@ impl Http1Upload {
     }
 
     /// Whether all of it was read.
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.body.is_done() && !self.is_malformed
     }
 
     /// How many bytes may be read directly into the outbox. Zero for chunks.
-    pub fn direct_read_max(&self) -> usize {
+    pub(crate) fn direct_read_max(&self) -> usize {
         let left = self.body.remaining().unwrap_or(0);
         // The first read is short, because the rest can be spliced once the first byte is known.
         let max = self.first_byte.map_or(BUF_MIN, |_| usize::MAX);
@@ -44,7 +44,7 @@ impl Http1Upload {
     }
 
     /// Notes bytes that were read directly into the outbox.
-    pub fn record_direct_read(&mut self, bytes: &[u8]) {
+    pub(crate) fn record_direct_read(&mut self, bytes: &[u8]) {
         self.first_byte = self.first_byte.or(bytes.first().copied());
         let piece = self.body.next(bytes);
         debug_assert!(matches!(piece, Ok(BodyPiece::Data { skip: 0, len }) if len == bytes.len()));
@@ -54,7 +54,7 @@ impl Http1Upload {
     ///
     /// # Errors
     /// The body is malformed, or has a token in its trailers.
-    pub fn feed(
+    pub(crate) fn feed(
         &mut self,
         inbox: &mut ByteBuf,
         outbox: &mut ByteBuf,
@@ -100,7 +100,7 @@ impl Http1Upload {
 
     /// Discards the body of a refused request from the inbox. False if more of the body is still to come, or if the
     /// body is malformed.
-    pub fn skip(&mut self, inbox: &mut ByteBuf) -> bool {
+    pub(crate) fn skip(&mut self, inbox: &mut ByteBuf) -> bool {
         while !self.body.is_done() && !self.is_malformed {
             match self.body.next(inbox.filled()) {
                 Ok(BodyPiece::Data { skip, len }) => inbox.consume(skip + len),

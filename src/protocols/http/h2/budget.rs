@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::socket::WeakSocket;
 
 /// How many requests a client may have in flight on one connection.
-pub const STREAMS_MAX: u32 = 128;
+pub(crate) const STREAMS_MAX: u32 = 128;
 /// A connection with up to this many streams has "few" streams. With more, it has "many".
 const FEW_STREAMS_MAX: u32 = 4;
 /// How many bytes a client may send on one stream before the gate has read them.
@@ -24,7 +24,7 @@ const CONNECTION_WINDOW_OF_FEW: u32 = FEW_STREAMS_MAX * WINDOW_OF_FEW;
 const CONNECTION_WINDOW_OF_MANY: u32 = CONNECTION_WINDOW_OF_FEW + STREAMS_MAX * WINDOW_OF_MANY;
 /// How many bytes of a response may wait for the client, or of a request for the backend.
 const BUFFER_OF_FEW: usize = 64 * 1024;
-pub const BUFFER_OF_MANY: usize = 8 * 1024;
+pub(crate) const BUFFER_OF_MANY: usize = 8 * 1024;
 /// Each request head (its decoded headers) may have [`BUFFER_OF_MANY`] bytes. The larger heads of a connection share
 /// this many more. The limit is needed because compressed headers cost the client almost nothing, and no window limits
 /// them.
@@ -34,12 +34,12 @@ const COOLDOWN: Duration = Duration::from_secs(1);
 
 /// What the streams of one connection share.
 #[derive(Debug, Default)]
-pub struct ConnectionBudget {
-    pub socket: WeakSocket,
+pub(crate) struct ConnectionBudget {
+    pub(crate) socket: WeakSocket,
     /// How many streams are running.
-    pub running: AtomicUsize,
+    pub(crate) running: AtomicUsize,
     /// How many bytes of requests the client has sent.
-    pub received: AtomicU64,
+    pub(crate) received: AtomicU64,
     /// How much of [`HEAD_EXCESS_MAX`] is in use.
     head_excess: AtomicUsize,
     /// The uploads that have used a part of a large window.
@@ -47,7 +47,7 @@ pub struct ConnectionBudget {
 }
 
 impl ConnectionBudget {
-    pub fn new(socket: WeakSocket) -> ConnectionBudget {
+    pub(crate) fn new(socket: WeakSocket) -> ConnectionBudget {
         ConnectionBudget {
             socket,
             ..ConnectionBudget::default()
@@ -55,7 +55,7 @@ impl ConnectionBudget {
     }
 
     /// How much of one body may wait in the gate.
-    pub fn buffer_max(&self) -> usize {
+    pub(crate) fn buffer_max(&self) -> usize {
         match self.has_many_streams() {
             true => BUFFER_OF_MANY,
             false => BUFFER_OF_FEW,
@@ -68,13 +68,13 @@ impl ConnectionBudget {
 
     /// Whether a piece of an upload is larger than a stream's window should be. The client then has not received the
     /// smaller window size yet, or ignores it. Only the connection's window limits such a client.
-    pub fn exceeds_stream_window(&self, len: usize) -> bool {
+    pub(crate) fn exceeds_stream_window(&self, len: usize) -> bool {
         len > WINDOW_OF_MANY as usize && self.has_many_streams()
     }
 
     /// Takes room for a head of `len` bytes, until the result is dropped. `None` if no room is left.
     /// A single large head always gets room, because `max_header_bytes` may allow more than the limit.
-    pub fn reserve_head(&self, len: usize) -> Option<HeadBudget<'_>> {
+    pub(crate) fn reserve_head(&self, len: usize) -> Option<HeadBudget<'_>> {
         let excess = len.saturating_sub(BUFFER_OF_MANY);
         let others = self.head_excess.fetch_add(excess, Ordering::Relaxed);
         let room = HeadBudget { budget: self, excess };
@@ -82,7 +82,7 @@ impl ConnectionBudget {
     }
 
     /// Remembers an unfinished upload for [`ConnectionBudget::reopen_windows`].
-    pub fn track_upload(&self, flow: &FlowControl) {
+    pub(crate) fn track_upload(&self, flow: &FlowControl) {
         let mut uploads = self.uploads.lock();
         if has_large_window(flow) && uploads.iter().all(|known| known.stream_id() != flow.stream_id()) {
             uploads.push(flow.clone());
@@ -90,7 +90,7 @@ impl ConnectionBudget {
     }
 
     /// Call this when the stream has ended. The h2 crate keeps a stream open while `uploads` has a handle to it.
-    pub fn forget_upload(&self, stream: StreamId) {
+    pub(crate) fn forget_upload(&self, stream: StreamId) {
         self.uploads.lock().retain(|flow| flow.stream_id() != stream);
     }
 
@@ -98,7 +98,7 @@ impl ConnectionBudget {
     ///
     /// The crate batches the updates for a large window, and doesn't send them when the window shrinks. The
     /// client would then wait for these updates for ever.
-    pub fn reopen_windows(&self) -> bool {
+    pub(crate) fn reopen_windows(&self) -> bool {
         let mut uploads = self.uploads.lock();
         let before = uploads.len();
         for mut flow in uploads.extract_if(.., |flow| !has_large_window(flow)) {
@@ -116,7 +116,7 @@ fn has_large_window(flow: &FlowControl) -> bool {
 
 /// The memory of one stream's head.
 #[derive(Debug)]
-pub struct HeadBudget<'s> {
+pub(crate) struct HeadBudget<'s> {
     budget: &'s ConnectionBudget,
     excess: usize,
 }
@@ -129,7 +129,7 @@ impl Drop for HeadBudget<'_> {
 
 /// The windows that the client of a connection has.
 #[derive(Debug)]
-pub struct FlowWindows {
+pub(crate) struct FlowWindows {
     load: StreamLoad,
     /// When there were last many streams.
     many_at: Instant,
@@ -148,17 +148,17 @@ enum StreamLoad {
 
 /// New windows for each stream, and for all streams together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct WindowChange {
+pub(crate) struct WindowChange {
     load: StreamLoad,
-    pub stream: Option<u32>,
-    pub total: Option<u32>,
+    pub(crate) stream: Option<u32>,
+    pub(crate) total: Option<u32>,
 }
 
 impl FlowWindows {
     /// The stream window and the connection window of a new connection.
-    pub const FIRST: (u32, u32) = (WINDOW_OF_FEW, CONNECTION_WINDOW_OF_FEW);
+    pub(crate) const FIRST: (u32, u32) = (WINDOW_OF_FEW, CONNECTION_WINDOW_OF_FEW);
 
-    pub fn new(now: Instant) -> FlowWindows {
+    pub(crate) fn new(now: Instant) -> FlowWindows {
         FlowWindows {
             load: StreamLoad::Few,
             many_at: now,
@@ -166,7 +166,7 @@ impl FlowWindows {
     }
 
     /// The change of windows that `running` streams need, if any. `received` is [`ConnectionBudget::received`].
-    pub fn follow(&mut self, running: usize, received: u64) -> Option<WindowChange> {
+    pub(crate) fn follow(&mut self, running: usize, received: u64) -> Option<WindowChange> {
         let many = running > FEW_STREAMS_MAX as usize;
         if self.load == StreamLoad::Few && !many {
             return None;
@@ -201,7 +201,7 @@ impl FlowWindows {
     }
 
     /// Notes that the client was told of the change.
-    pub fn set(&mut self, change: WindowChange) {
+    pub(crate) fn set(&mut self, change: WindowChange) {
         self.load = change.load;
     }
 }

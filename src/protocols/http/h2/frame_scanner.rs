@@ -25,11 +25,11 @@ const PRIORITY: u8 = 0x20;
 /// How many streams with fragments are remembered until [`FrameScanner::had_fragment`] asks for them.
 const FRAGMENTS_MAX: usize = 1024;
 /// The kind of error that [`FrameScanner::scan`] returns. Neither a socket nor TLS returns this kind.
-pub const REFUSED: io::ErrorKind = io::ErrorKind::QuotaExceeded;
+pub(crate) const REFUSED: io::ErrorKind = io::ErrorKind::QuotaExceeded;
 
 /// Follows the frames of one connection.
 #[derive(Debug, Default)]
-pub struct FrameScanner {
+pub(crate) struct FrameScanner {
     /// How many of the next bytes need no scan: the preface, or the payload of a frame without a header block.
     skip: usize,
     /// The start of an incomplete frame: a part of its frame header, or a part of a HEADERS or CONTINUATION frame.
@@ -47,7 +47,7 @@ pub struct FrameScanner {
 
 impl FrameScanner {
     /// For a new connection. A header block may have `block_max` bytes.
-    pub fn new(block_max: usize) -> FrameScanner {
+    pub(crate) fn new(block_max: usize) -> FrameScanner {
         FrameScanner {
             skip: PREFACE_LEN,
             block_max,
@@ -56,13 +56,13 @@ impl FrameScanner {
     }
 
     /// Whether the path of this stream had a fragment. The stream is forgotten afterwards.
-    pub fn had_fragment(&mut self, stream: u32) -> bool {
+    pub(crate) fn had_fragment(&mut self, stream: u32) -> bool {
         let found = self.fragments.iter().position(|known| *known == stream);
         found.map(|at| self.fragments.swap_remove(at)).is_some()
     }
 
     /// When the incomplete header block, or an incomplete frame that may hold one, began to arrive.
-    pub fn since(&self) -> Option<Instant> {
+    pub(crate) fn since(&self) -> Option<Instant> {
         self.since
     }
 
@@ -70,7 +70,7 @@ impl FrameScanner {
     ///
     /// # Errors
     /// A header block is far too large, or too many paths have a fragment. The connection must end.
-    pub fn scan(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn scan(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         // Whether a frame has ended in this call and has left no header block open. A block that is incomplete at the
         // end of the call then began after that frame, so its timer starts now.
         let mut passed_frame_boundary = false;

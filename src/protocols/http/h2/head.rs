@@ -23,7 +23,11 @@ const CONNECTION_FIELDS: [&str; 5] = [
 ///
 /// # Errors
 /// The head is malformed.
-pub fn write_head(out: &mut Vec<u8>, parts: &Parts, is_bodiless: bool) -> Result<BodyFraming, HttpRefusal> {
+pub(crate) fn write_head(
+    out: &mut Vec<u8>,
+    parts: &Parts,
+    is_bodiless: bool,
+) -> Result<BodyFraming, HttpRefusal> {
     let uri = &parts.uri;
     let framing = framing(&parts.headers, is_bodiless)?;
     out.extend_from_slice(parts.method.as_str().as_bytes());
@@ -136,7 +140,7 @@ fn has_outer_space(value: &[u8]) -> bool {
 }
 
 /// Whether the field is about the connection, and not about the request.
-pub fn is_connection_specific(name: &HeaderName) -> bool {
+pub(crate) fn is_connection_specific(name: &HeaderName) -> bool {
     CONNECTION_FIELDS.contains(&name.as_str())
 }
 

@@ -8,7 +8,7 @@
 /// The dynamic table, with one bit for each entry. The lowest bit is the newest entry. 128 bits are enough:
 /// the table has 4096 bytes, and each entry counts as 32 bytes or more.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct HpackPathTable {
+pub(crate) struct HpackPathTable {
     /// The entries whose name is `:path`.
     paths: u128,
     /// The entries that are a `:path` with a `#`.
@@ -25,7 +25,7 @@ const PATH_CODED: &[u8] = &[0xb9, 0x58, 0xd3, 0x3f];
 
 impl HpackPathTable {
     /// Reads a whole header block. Returns true if its path has a `#`. Reading ends at a malformed field.
-    pub fn scan_for_fragment(&mut self, mut block: &[u8]) -> bool {
+    pub(crate) fn scan_for_fragment(&mut self, mut block: &[u8]) -> bool {
         let mut found = false;
         while let Some(has_fragment) = self.field(&mut block) {
             found |= has_fragment;

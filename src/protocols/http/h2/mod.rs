@@ -62,7 +62,12 @@ const GOAWAY_GRACE: Duration = Duration::from_secs(5);
 type H2ServerConnection = h2::server::Connection<CoalescingSocket, QueuedData>;
 
 /// Serves a connection until it ends. `inbox` holds the bytes that have come.
-pub async fn serve(current_gate: CurrentGate<Http>, stream: NetStream, inbox: ByteBuf, peer: Arc<HttpPeer>) {
+pub(crate) async fn serve(
+    current_gate: CurrentGate<Http>,
+    stream: NetStream,
+    inbox: ByteBuf,
+    peer: Arc<HttpPeer>,
+) {
     let gate = Arc::clone(&current_gate.get().gate);
     let limits = &gate.settings.keys.limits;
     // Larger than `max_header_bytes`, so that a client that sends a little too much gets a response that says

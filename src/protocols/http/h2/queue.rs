@@ -10,7 +10,7 @@ use crate::base::ByteBuf;
 
 /// The bytes of one stream that the h2 crate has not sent yet. It takes no memory before the first piece.
 #[derive(Debug, Default)]
-pub struct SendQueue(Option<Arc<Mutex<SendQueueState>>>);
+pub(crate) struct SendQueue(Option<Arc<Mutex<SendQueueState>>>);
 
 #[derive(Debug, Default)]
 struct SendQueueState {
@@ -22,26 +22,26 @@ struct SendQueueState {
 
 /// A piece of a response's body, as the h2 crate sends it.
 #[derive(Debug)]
-pub struct QueuedData {
+pub(crate) struct QueuedData {
     bytes: ByteBuf,
     queue: Arc<Mutex<SendQueueState>>,
 }
 
 impl SendQueue {
     /// How many bytes are waiting.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |state| state.lock().waiting)
     }
 
     /// How many bytes were sent since the last call.
-    pub fn take_sent(&self) -> usize {
+    pub(crate) fn take_sent(&self) -> usize {
         self.0
             .as_ref()
             .map_or(0, |state| std::mem::take(&mut state.lock().sent))
     }
 
     /// Ready once [`SendQueue::take_sent`] would return more than zero.
-    pub fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.0.get_or_insert_default().lock();
         if state.sent > 0 {
             return Poll::Ready(());
@@ -66,7 +66,7 @@ impl SendQueueState {
 
 impl QueuedData {
     /// Adds a piece to the queue. When the piece is dropped, its buffer is released for reuse on this CPU core.
-    pub fn new(bytes: ByteBuf, queue: &mut SendQueue) -> QueuedData {
+    pub(crate) fn new(bytes: ByteBuf, queue: &mut SendQueue) -> QueuedData {
         let queue = queue.0.get_or_insert_default();
         queue.lock().waiting += bytes.len();
         QueuedData {

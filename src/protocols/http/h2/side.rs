@@ -33,7 +33,7 @@ const INTERIM_OVERHEAD: usize = 256;
 
 /// A stream with a request.
 #[derive(Debug)]
-pub struct Http2Side<'s> {
+pub(crate) struct Http2Side<'s> {
     /// The request line and the headers, as HTTP/1.1 text.
     head: ByteBuf,
     /// The body goes to the backend in chunks, because its length is unknown.
@@ -42,7 +42,7 @@ pub struct Http2Side<'s> {
     upload: RequestBodyState,
     first_byte: Option<u8>,
     /// The client has reset the stream, or its connection is gone.
-    pub is_gone: bool,
+    pub(crate) is_gone: bool,
     /// Bytes of the body on their way to the outbox. The client's window opens again when they get there.
     inbox: ByteBuf,
     /// Bytes that have gone to the outbox, but have not been released to the client's flow-control window yet.
@@ -89,7 +89,7 @@ enum Http2ResponseState {
 
 impl<'s> Http2Side<'s> {
     /// A stream whose head has come.
-    pub fn new(
+    pub(crate) fn new(
         head: ByteBuf,
         framing: BodyFraming,
         body: RecvStream,
@@ -127,7 +127,7 @@ impl<'s> Http2Side<'s> {
     ///
     /// The backend acts on such a request as soon as it has the head. So the gate must know first whether the client
     /// sends a body anyway. The h2 crate resets the stream in that case (RFC 9113, 8.1.1).
-    pub async fn await_empty_body(&mut self) -> bool {
+    pub(crate) async fn await_empty_body(&mut self) -> bool {
         poll_fn(|cx| self.poll_body(cx)).await;
         !self.is_gone
     }
@@ -135,7 +135,7 @@ impl<'s> Http2Side<'s> {
     /// Gives the client a moment to read a response that came before the end of its request. The stream is
     /// reset afterwards, and some clients lose a response that comes together with a reset. The client's
     /// window stays closed meanwhile.
-    pub async fn linger(&mut self) {
+    pub(crate) async fn linger(&mut self) {
         let over = poll_fn(|cx| {
             // Often the rest of the body is on its way already. Then there is nothing to stop.
             let over = self.poll_gone(cx).is_ready() || !matches!(self.upload, RequestBodyState::Receiving);
@@ -146,7 +146,7 @@ impl<'s> Http2Side<'s> {
     }
 
     /// Resets the stream, so that its client can't mistake the response for a complete one.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         match std::mem::replace(&mut self.response, Http2ResponseState::Closed) {
             Http2ResponseState::Head(mut respond) => respond.send_reset(Reason::INTERNAL_ERROR),
             Http2ResponseState::Body { mut stream, .. } => stream.send_reset(Reason::INTERNAL_ERROR),

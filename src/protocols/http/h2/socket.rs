@@ -19,11 +19,11 @@ const COLLECTED_MAX: usize = 64 * 1024;
 
 /// A socket that the h2 crate and the connection's task share.
 #[derive(Clone, Debug)]
-pub struct CoalescingSocket(Arc<Mutex<CoalescingState>>);
+pub(crate) struct CoalescingSocket(Arc<Mutex<CoalescingState>>);
 
 /// A socket as its streams see it. They may outlive it, and must not keep it open.
 #[derive(Debug, Default)]
-pub struct WeakSocket(Weak<Mutex<CoalescingState>>);
+pub(crate) struct WeakSocket(Weak<Mutex<CoalescingState>>);
 
 #[derive(Debug)]
 struct CoalescingState {
@@ -33,27 +33,27 @@ struct CoalescingState {
 }
 
 impl CoalescingSocket {
-    pub fn new(io: AsyncIoAdapter, scanner: FrameScanner) -> CoalescingSocket {
+    pub(crate) fn new(io: AsyncIoAdapter, scanner: FrameScanner) -> CoalescingSocket {
         let out = ByteBuf::default();
         CoalescingSocket(Arc::new(Mutex::new(CoalescingState { io, scanner, out })))
     }
 
-    pub fn downgrade(&self) -> WeakSocket {
+    pub(crate) fn downgrade(&self) -> WeakSocket {
         WeakSocket(Arc::downgrade(&self.0))
     }
 
     /// Sends the collected bytes. Pending if the client doesn't take all of them now.
-    pub fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.lock().poll_send(cx)
     }
 
     /// See [`FrameScanner::had_fragment`].
-    pub fn had_fragment(&self, stream: u32) -> bool {
+    pub(crate) fn had_fragment(&self, stream: u32) -> bool {
         self.0.lock().scanner.had_fragment(stream)
     }
 
     /// See [`FrameScanner::since`].
-    pub fn head_since(&self) -> Option<Instant> {
+    pub(crate) fn head_since(&self) -> Option<Instant> {
         self.0.lock().scanner.since()
     }
 }

@@ -8,10 +8,10 @@ use std::task::{Context, Poll};
 use futures_util::stream::FuturesUnordered;
 use tokio::task::coop::has_budget_remaining;
 
-pub type StreamFutures = FuturesUnordered<StreamFuture>;
+pub(crate) type StreamFutures = FuturesUnordered<StreamFuture>;
 
 /// The work on one stream. It returns whether the client has reset the stream.
-pub struct StreamFuture(pub Pin<Box<dyn Future<Output = bool> + Send>>);
+pub(crate) struct StreamFuture(pub(crate) Pin<Box<dyn Future<Output = bool> + Send>>);
 
 impl Future for StreamFuture {
     type Output = bool;

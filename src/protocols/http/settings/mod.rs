@@ -12,7 +12,7 @@ mod warnings;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use self::rule::HttpRuleKeys;
+pub(crate) use self::rule::HttpRuleKeys;
 use self::s3::S3StoreKeys;
 use self::scalars::{HttpMethodName, HttpStatusCode, SiteName};
 use super::credentials::{HttpCredentialKeys, UpstreamAuth, is_credential_field};
@@ -282,7 +282,7 @@ words! {
 const ALPN: &[&[u8]] = &[b"h2", b"http/1.1"];
 
 /// Checks the keys of a listener. `None` means that a problem was reported.
-pub fn check(reader: &mut ConfigReader, mut keys: HttpKeys) -> Option<CheckedListener<HttpSettings>> {
+pub(crate) fn check(reader: &mut ConfigReader, mut keys: HttpKeys) -> Option<CheckedListener<HttpSettings>> {
     s3::imply(reader, &mut keys);
     let settle_after = timeouts::settle_after(reader, &keys.upstream);
     let backend = &keys.upstream;

@@ -18,7 +18,7 @@ section! {
 
 scalars! {
     /// A host name of the store.
-    S3Domain(Box<str>): "a host name", "host names", ScalarForm::Text, S3Domains::parse_one;
+    pub S3Domain(Box<str>): "a host name", "host names", ScalarForm::Text, S3Domains::parse_one;
 }
 
 impl S3StoreKeys {

@@ -8,37 +8,37 @@ use crate::wire::body::{BodyFormat, BodySelector};
 
 scalars! {
     /// A method. It is kept in capital letters, as clients send it.
-    HttpMethodName(Box<str>): "an HTTP method", "HTTP methods", ScalarForm::Like("[^*]+"), method;
+    pub HttpMethodName(Box<str>): "an HTTP method", "HTTP methods", ScalarForm::Like("[^*]+"), method;
     /// A final status.
-    HttpStatusCode(u16): "an HTTP status", "HTTP statuses", ScalarForm::Number(200, 599, "[2-5][0-9][0-9]"), status;
+    pub HttpStatusCode(u16): "an HTTP status", "HTTP statuses", ScalarForm::Number(200, 599, "[2-5][0-9][0-9]"), status;
     /// The paths that a rule takes.
-    PathPatternText(PathPattern): "a path as \"/{bucket}/{*key}\"", "paths", ScalarForm::Text, PathPattern::parse;
+    pub PathPatternText(PathPattern): "a path as \"/{bucket}/{*key}\"", "paths", ScalarForm::Text, PathPattern::parse;
     /// The hosts that a rule takes.
-    HostPatternText(HostPattern): "a host name", "host names", ScalarForm::Text, HostPattern::parse;
+    pub HostPatternText(HostPattern): "a host name", "host names", ScalarForm::Text, HostPattern::parse;
     /// The value of a Host field.
-    SiteName(Box<str>): "a host name", "host names", ScalarForm::Text, site_name;
+    pub SiteName(Box<str>): "a host name", "host names", ScalarForm::Text, site_name;
     /// The values of a field that a rule takes.
-    TextPattern(ValuePattern): "a value", "values", ScalarForm::Text, ValuePattern::parse;
+    pub TextPattern(ValuePattern): "a value", "values", ScalarForm::Text, ValuePattern::parse;
     /// The name of a header field that carries a token.
-    TokenField(Box<str>): "the name of a header field", "names of header fields", ScalarForm::Text, token_header;
+    pub TokenField(Box<str>): "the name of a header field", "names of header fields", ScalarForm::Text, token_header;
     /// The name of a header field that is a condition of a rule.
-    MatchedField(Box<str>): "the name of a header field", "names of header fields", ScalarForm::Text, matched_header;
+    pub MatchedField(Box<str>): "the name of a header field", "names of header fields", ScalarForm::Text, matched_header;
     /// The name of a header field that holds a path.
-    PathField(Box<str>): "the name of a header field", "names of header fields", ScalarForm::Text, path_header;
+    pub PathField(Box<str>): "the name of a header field", "names of header fields", ScalarForm::Text, path_header;
     /// The name of a header field that holds an id.
-    IdHeader(Box<str>): "the name of a header field", "names of header fields", ScalarForm::Text, id_header;
+    pub(crate) IdHeader(Box<str>): "the name of a header field", "names of header fields", ScalarForm::Text, id_header;
     /// The user's name for an entry of `captures`.
-    CaptureName(Box<str>): "a name", "names", ScalarForm::Text, |text: &str| check_capture_name(text).map(|()| text.into());
+    pub(crate) CaptureName(Box<str>): "a name", "names", ScalarForm::Text, |text: &str| check_capture_name(text).map(|()| text.into());
     /// Selects values in JSON.
-    JsonSelector(BodySelector): "a selector as $.id", "selectors", ScalarForm::Text, |text| selector(BodyFormat::Json, text);
+    pub JsonSelector(BodySelector): "a selector as $.id", "selectors", ScalarForm::Text, |text| selector(BodyFormat::Json, text);
     /// Selects values in XML.
-    XmlSelector(BodySelector): "a selector as //Id", "selectors", ScalarForm::Text, |text| selector(BodyFormat::Xml, text);
+    pub XmlSelector(BodySelector): "a selector as //Id", "selectors", ScalarForm::Text, |text| selector(BodyFormat::Xml, text);
     /// Selects a field of a form or a query.
-    FormField(BodySelector): "the name of a field", "names of fields", ScalarForm::Text, |text| selector(BodyFormat::Form, text);
+    pub FormField(BodySelector): "the name of a field", "names of fields", ScalarForm::Text, |text| selector(BodyFormat::Form, text);
     /// The name of a query field.
-    QueryName(Box<str>): "the name of a query field", "names of query fields", ScalarForm::Text, query_name;
+    pub QueryName(Box<str>): "the name of a query field", "names of query fields", ScalarForm::Text, query_name;
     /// The name of a cookie.
-    CookieName(Box<str>): "the name of a cookie", "names of cookies", ScalarForm::Text, cookie_name;
+    pub CookieName(Box<str>): "the name of a cookie", "names of cookies", ScalarForm::Text, cookie_name;
 }
 
 fn site_name(text: &str) -> Result<Box<str>, String> {

@@ -5,7 +5,7 @@ use crate::decide::rules::redis::{CommandSpec, CommandTable, KeyAccess, KeyLooku
 use crate::wire::resp::RespValue;
 
 /// Some commands of Redis 7.
-pub fn redis_7() -> CommandTable {
+pub(crate) fn redis_7() -> CommandTable {
     recorded(include_str!("redis-7.0.15.jsonl"))
 }
 

@@ -21,7 +21,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     ///
     /// # Errors
     /// The session may not run a statement.
-    pub async fn admit(&mut self, client: &NetStream) -> Result<Flight<'k>, SqlSessionEnd> {
+    pub(crate) async fn admit(&mut self, client: &NetStream) -> Result<Flight<'k>, SqlSessionEnd> {
         self.admit_as(client, true).await
     }
 

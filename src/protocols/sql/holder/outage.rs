@@ -27,7 +27,7 @@ pub(in crate::protocols::sql) struct KeeperChain {
 }
 
 impl KeeperChain {
-    pub fn new(first: Arc<Keeper>) -> KeeperChain {
+    pub(crate) fn new(first: Arc<Keeper>) -> KeeperChain {
         KeeperChain {
             first,
             later: OnceLock::new(),

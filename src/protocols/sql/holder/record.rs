@@ -40,7 +40,7 @@ pub(super) enum FirstRecord {
 
 impl SqlSessionRecord {
     /// The server has answered all statements of the session.
-    pub fn ended(self) {
+    pub(crate) fn ended(self) {
         let is_settled = self.kept_until.is_none_or(|until| until <= Instant::now());
         if let Some(record) = self.made.filter(|_| is_settled) {
             record.0.ended();

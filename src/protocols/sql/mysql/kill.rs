@@ -32,7 +32,7 @@ const NO_SUCH_THREAD: u16 = 1094;
 
 /// A server, and the number that it has given to a session.
 #[derive(Debug)]
-pub struct KillableSession {
+pub(crate) struct KillableSession {
     target: Arc<KillTarget>,
     /// How often the session was put into [`PENDING_KILLS`].
     times_listed: AtomicU64,
@@ -40,7 +40,7 @@ pub struct KillableSession {
 
 /// The server of a session, and its run since its last start.
 #[derive(Clone, PartialEq, Debug)]
-pub struct ServerRun {
+pub(crate) struct ServerRun {
     /// The server's URL, with its IP address in place of its host name.
     url: UpstreamUrl,
     /// See `SqlSessionId::run` and `SqlSessionId::instance`. `None` if the session has no identity.
@@ -73,7 +73,7 @@ enum KillState {
 
 impl ServerRun {
     /// For the holder's connection to the server.
-    pub fn of(holder: &SqlHolder<'_, Mysql>, conn: &UpstreamConn) -> ServerRun {
+    pub(crate) fn of(holder: &SqlHolder<'_, Mysql>, conn: &UpstreamConn) -> ServerRun {
         let own = holder.proof_state.own.as_ref().and_then(|own| own.as_ref().ok());
         ServerRun {
             url: conn.same_server(&holder.gate().listener.upstream).url,
@@ -91,7 +91,7 @@ impl ServerRun {
 
 impl KillableSession {
     /// The session with this number on the holder's connection to the server.
-    pub fn new(holder: &SqlHolder<'_, Mysql>, conn: &UpstreamConn, id: u64) -> KillableSession {
+    pub(crate) fn new(holder: &SqlHolder<'_, Mysql>, conn: &UpstreamConn, id: u64) -> KillableSession {
         let own = ServerRun::of(holder, conn);
         let common = &holder.gate().listener.shared_values;
         let server = common.find_or_add(|other| *other == own, || own.clone());
@@ -102,7 +102,7 @@ impl KillableSession {
         }
     }
 
-    pub fn server(&self) -> &ServerRun {
+    pub(crate) fn server(&self) -> &ServerRun {
         &self.target.server
     }
 
@@ -112,20 +112,20 @@ impl KillableSession {
 
     /// Takes the session out of [`PENDING_KILLS`], because its statement has ended and the session goes on. False if a
     /// `KILL QUERY` could still hit its next statement.
-    pub async fn withdraw(&self) -> bool {
+    pub(crate) async fn withdraw(&self) -> bool {
         PENDING_KILLS.lock().retain(|target| !self.is(target));
         self.times_listed.store(0, Ordering::Relaxed);
         *self.target.state.lock().await == KillState::Clear
     }
 
     /// Whether the statement is left to a new holder, and none has come yet.
-    pub fn awaits_new_holder(&self) -> bool {
+    pub(crate) fn awaits_new_holder(&self) -> bool {
         self.times_listed.load(Ordering::Relaxed) == 1
             && PENDING_KILLS.lock().iter().any(|target| self.is(target))
     }
 
     /// Stops the session's statement with the gate's own user, or else leaves that to the new holder.
-    pub async fn kill(&self, own_user: Option<&OwnMysqlUser>) {
+    pub(crate) async fn kill(&self, own_user: Option<&OwnMysqlUser>) {
         let KillTarget { server, id, .. } = &*self.target;
         if let Some(own_user) = own_user {
             let Err(error) = own_user.kill(server, *id).await else {
@@ -148,7 +148,7 @@ impl Drop for KillableSession {
 }
 
 /// While a new holder waits, this uses its idle connection to the server `at` to stop the statements of older holders.
-pub async fn kill_overtaken(
+pub(crate) async fn kill_overtaken(
     at: &ServerRun,
     server: &mut UpstreamConn,
     terms: &SessionCapabilities,
@@ -183,7 +183,7 @@ pub async fn kill_overtaken(
 
 /// The gate's own user at the server.
 #[derive(Clone, Debug)]
-pub struct OwnMysqlUser {
+pub(crate) struct OwnMysqlUser {
     user: String,
     password: Option<OwnPassword>,
     tls: Option<SslOpts>,

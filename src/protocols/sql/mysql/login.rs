@@ -27,7 +27,7 @@ use crate::wire::mysql::{
 use crate::wire::report::{FENCING, PROOF, QUESTION_ATTRIBUTE};
 
 /// See [`crate::protocols::sql::DatabaseDialect::log_in`].
-pub async fn log_in(
+pub(crate) async fn log_in(
     holder: &mut SqlHolder<'_, Mysql>,
     mut client: SqlClientConn,
 ) -> Option<(Mysql, ClientServerLink<MysqlConversation>)> {
@@ -156,7 +156,7 @@ async fn open(
 
 /// Sends a login to the server, and relays the password check. The client gets the server's OK once the
 /// session is admitted. Only the first login of a connection has a `greeting`.
-pub async fn authenticate(
+pub(crate) async fn authenticate(
     holder: &mut SqlHolder<'_, Mysql>,
     packets: &mut PacketSequence,
     (client, server): (&mut SqlClientConn, &mut UpstreamConn),
@@ -345,4 +345,4 @@ async fn admit(
 }
 
 /// The usual name of the token. It is reserved for the gate, even if no rule reads it.
-pub const DEFAULT_TOKEN_NAME: &str = "fencing_token";
+pub(crate) const DEFAULT_TOKEN_NAME: &str = "fencing_token";

@@ -8,14 +8,14 @@ use crate::wire::mysql::{HEADER, LOGIN_MAX, header, packet};
 
 /// The next sequence number on each side. A read that is given up loses no byte.
 #[derive(Default)]
-pub struct PacketSequence {
-    pub to_client: u8,
+pub(crate) struct PacketSequence {
+    pub(crate) to_client: u8,
     to_server: u8,
 }
 
 impl PacketSequence {
     /// The client has sent a command, and the server has not got it yet.
-    pub fn after_command() -> PacketSequence {
+    pub(crate) fn after_command() -> PacketSequence {
         PacketSequence {
             to_client: 1,
             to_server: 0,
@@ -23,13 +23,16 @@ impl PacketSequence {
     }
 
     /// Sends a command whose response is one packet, and returns that packet.
-    pub async fn round_trip(server: &mut UpstreamConn, command: &[u8]) -> Result<Vec<u8>, SqlSessionEnd> {
+    pub(crate) async fn round_trip(
+        server: &mut UpstreamConn,
+        command: &[u8],
+    ) -> Result<Vec<u8>, SqlSessionEnd> {
         let mut packets = PacketSequence::default();
         packets.send_server(server, command).await?;
         packets.read_server(server).await
     }
 
-    pub async fn read_client(&mut self, client: &mut SqlClientConn) -> Result<Vec<u8>, SqlSessionEnd> {
+    pub(crate) async fn read_client(&mut self, client: &mut SqlClientConn) -> Result<Vec<u8>, SqlSessionEnd> {
         let (len, sequence) = header(client.read(HEADER).await?).expect("the header has come whole");
         if len > LOGIN_MAX || sequence != self.to_client {
             return Err(MalformedError("the client does not speak MySQL's protocol").into());
@@ -40,7 +43,7 @@ impl PacketSequence {
         Ok(payload)
     }
 
-    pub async fn read_server(&mut self, server: &mut UpstreamConn) -> Result<Vec<u8>, SqlSessionEnd> {
+    pub(crate) async fn read_server(&mut self, server: &mut UpstreamConn) -> Result<Vec<u8>, SqlSessionEnd> {
         let (len, _) = header(read_server(server, HEADER).await?).expect("the header has come whole");
         let payload = read_server(server, HEADER + len).await?[HEADER..].to_vec();
         server.inbox.consume(HEADER + len);
@@ -48,7 +51,7 @@ impl PacketSequence {
         Ok(payload)
     }
 
-    pub async fn send_client(
+    pub(crate) async fn send_client(
         &mut self,
         client: &mut SqlClientConn,
         payload: &[u8],
@@ -56,7 +59,7 @@ impl PacketSequence {
         client.send(&packet(advance(&mut self.to_client)?, payload)).await
     }
 
-    pub async fn send_server(
+    pub(crate) async fn send_server(
         &mut self,
         server: &mut UpstreamConn,
         payload: &[u8],

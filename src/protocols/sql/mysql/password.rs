@@ -27,7 +27,7 @@ static OWN_KEY: OnceLock<Option<PrivateKey>> = OnceLock::new();
 static RSA_PERMITS: Semaphore = Semaphore::const_new(1);
 
 /// Turns the client's response to a request for the password into the response that the server expects.
-pub async fn convert(
+pub(crate) async fn convert(
     packets: &mut PacketSequence,
     (client, server): (&mut SqlClientConn, &mut UpstreamConn),
     response: Vec<u8>,

@@ -174,13 +174,13 @@ impl IdentityRow<'_> {
 
 /// A client's connection to the server, which the gate borrows for its own queries between two of the client's commands.
 pub(super) struct BorrowedMysqlConn<'a> {
-    pub server: &'a mut UpstreamConn,
-    pub at: &'a ServerRun,
-    pub terms: &'a SessionCapabilities,
+    pub(crate) server: &'a mut UpstreamConn,
+    pub(crate) at: &'a ServerRun,
+    pub(crate) terms: &'a SessionCapabilities,
     /// Only during the first login.
-    pub greeting: Option<&'a MysqlGreeting>,
+    pub(crate) greeting: Option<&'a MysqlGreeting>,
     /// The server is idle, so the gate may send its queries.
-    pub is_free: bool,
+    pub(crate) is_free: bool,
 }
 
 impl SqlConnection for BorrowedMysqlConn<'_> {
@@ -248,12 +248,12 @@ impl SqlConnection for BorrowedMysqlConn<'_> {
 
 /// Keeps the client's responses out of the server's inbox, until it is dropped.
 pub(super) struct InboxStash<'a> {
-    pub server: &'a mut UpstreamConn,
+    pub(crate) server: &'a mut UpstreamConn,
     responses: Vec<u8>,
 }
 
 impl<'a> InboxStash<'a> {
-    pub fn new(server: &'a mut UpstreamConn, response_len: usize) -> Self {
+    pub(crate) fn new(server: &'a mut UpstreamConn, response_len: usize) -> Self {
         let responses = server.inbox.filled()[..response_len].to_vec();
         server.inbox.consume(response_len);
         InboxStash { server, responses }

@@ -27,7 +27,7 @@ struct UserVariable {
 
 impl ServerVariables {
     /// Notes that this command goes to the server.
-    pub fn record_sent(&mut self, command: &MessageSteps, names: &ReservedNames) {
+    pub(crate) fn record_sent(&mut self, command: &MessageSteps, names: &ReservedNames) {
         for variable in &mut self.0 {
             variable.is_changing = false;
         }
@@ -48,14 +48,14 @@ impl ServerVariables {
     }
 
     /// Notes that the last command may not have run.
-    pub fn record_failed(&mut self) {
+    pub(crate) fn record_failed(&mut self) {
         for variable in self.0.iter_mut().filter(|variable| variable.is_changing) {
             variable.value = None;
         }
     }
 
     /// Whether the work of this command could see a value that the present transaction has not presented.
-    pub fn has_leftovers(&self, presented: &[(Vec<u8>, Vec<u8>)], command: &MessageSteps) -> bool {
+    pub(crate) fn has_leftovers(&self, presented: &[(Vec<u8>, Vec<u8>)], command: &MessageSteps) -> bool {
         let is_left = |variable: &UserVariable| {
             !variable.has_value_among(presented) && !variable.is_replaced_by(command)
         };
@@ -63,7 +63,7 @@ impl ServerVariables {
     }
 
     /// Forgets the values that the present transaction has not presented, and returns the statement that clears them.
-    pub fn clear_leftovers(&mut self, presented: &[(Vec<u8>, Vec<u8>)]) -> String {
+    pub(crate) fn clear_leftovers(&mut self, presented: &[(Vec<u8>, Vec<u8>)]) -> String {
         let leftovers = self
             .0
             .extract_if(.., |variable| !variable.has_value_among(presented));

@@ -17,14 +17,14 @@ use crate::wire::MalformedError;
 use crate::wire::postgres::{HEADER, PostgresConversation, header, message};
 
 /// One password check.
-pub struct AuthenticationRelay<'a> {
+pub(crate) struct AuthenticationRelay<'a> {
     gate: &'a Gate<SqlProtocol<Postgres>>,
     client: &'a mut SqlClientConn,
     server: &'a mut UpstreamConn,
 }
 
 impl<'a> AuthenticationRelay<'a> {
-    pub fn new(
+    pub(crate) fn new(
         gate: &'a Gate<SqlProtocol<Postgres>>,
         client: &'a mut SqlClientConn,
         server: &'a mut UpstreamConn,
@@ -33,7 +33,7 @@ impl<'a> AuthenticationRelay<'a> {
     }
 
     /// Relays everything before the first ReadyForQuery, and returns the session's key for cancelling.
-    pub async fn run(
+    pub(crate) async fn run(
         mut self,
         conversation: &mut PostgresConversation,
     ) -> Result<Option<Vec<u8>>, SqlSessionEnd> {

@@ -31,7 +31,7 @@ static UNKNOWN_KEY_PERMITS: LazyLock<Arc<Semaphore>> =
     LazyLock::new(|| Arc::new(Semaphore::new(UNKNOWN_KEYS_MAX)));
 
 /// The cancel key of one session. While this value lives, the gate also forwards the client's requests with that key.
-pub struct CancelKey {
+pub(crate) struct CancelKey {
     packet: CancelPacket,
     route: CancelRoute,
 }
@@ -48,7 +48,7 @@ struct CancelRoute {
 
 impl CancelKey {
     /// `key` is the body of the BackendKeyData that came on `conn`.
-    pub fn new(key: &[u8], conn: &UpstreamConn, listener: &ListenerConfig) -> CancelKey {
+    pub(crate) fn new(key: &[u8], conn: &UpstreamConn, listener: &ListenerConfig) -> CancelKey {
         let packet = CancelPacket::from(FirstPacket::cancel(key));
         let server = conn.same_server(&listener.upstream);
         let fits = |other: &UpstreamConfig| other.can_share_connections_with(&server);
@@ -62,7 +62,7 @@ impl CancelKey {
 
     /// Cancels the session's present statement. When it returns, the server has acted on this request and on all
     /// earlier ones, unless it can't be reached. The caller has to limit the time.
-    pub async fn cancel(&self) {
+    pub(crate) async fn cancel(&self) {
         self.route.send(&self.packet).await;
     }
 
@@ -85,7 +85,7 @@ impl std::fmt::Debug for CancelKey {
 }
 
 /// Passes a client's request on. An unknown key goes to `upstream`: its session may be on another instance.
-pub async fn forward(packet: &[u8], upstream: &UpstreamConfig) {
+pub(crate) async fn forward(packet: &[u8], upstream: &UpstreamConfig) {
     let known = ROUTES.lock().get(packet).cloned();
     let route = known.unwrap_or_else(|| CancelRoute {
         server: Arc::new(upstream.clone()),

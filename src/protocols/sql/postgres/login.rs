@@ -34,7 +34,7 @@ enum StartupRequest {
 type OpenedPostgresSession = (Postgres, UpstreamConn, PostgresConversation);
 
 /// See [`crate::protocols::sql::DatabaseDialect::log_in`].
-pub async fn log_in(
+pub(crate) async fn log_in(
     holder: &mut SqlHolder<'_, Postgres>,
     mut client: SqlClientConn,
 ) -> Option<(Postgres, ClientServerLink<PostgresConversation>)> {

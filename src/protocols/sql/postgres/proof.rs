@@ -155,7 +155,7 @@ enum SessionPosition<'a> {
 }
 
 impl<'a> BorrowedPostgresConn<'a> {
-    pub fn at_login(server: &'a mut UpstreamConn, pid: u64) -> Self {
+    pub(crate) fn at_login(server: &'a mut UpstreamConn, pid: u64) -> Self {
         BorrowedPostgresConn {
             server,
             response_len: 0,
@@ -164,7 +164,7 @@ impl<'a> BorrowedPostgresConn<'a> {
     }
 
     /// `status` is that of the last ReadyForQuery.
-    pub fn after_cancel(server: &'a mut UpstreamConn, response_len: usize, status: u8) -> Self {
+    pub(crate) fn after_cancel(server: &'a mut UpstreamConn, response_len: usize, status: u8) -> Self {
         BorrowedPostgresConn {
             server,
             response_len,
@@ -177,7 +177,7 @@ impl<'a> BorrowedPostgresConn<'a> {
     }
 
     /// Also returns the session's holder, and the connection to its client.
-    pub fn of<'k>(
+    pub(crate) fn of<'k>(
         session: &'a mut SqlSession<'k, Postgres>,
         transaction: Option<&'a SqlTransaction>,
     ) -> (Self, &'a mut SqlHolder<'k, Postgres>, &'a NetStream) {

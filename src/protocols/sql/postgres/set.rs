@@ -25,7 +25,7 @@ use crate::wire::steps::HarmlessStatements;
 
 /// What one session can set.
 #[derive(Debug)]
-pub struct SessionSettings {
+pub(crate) struct SessionSettings {
     names: SessionNames,
     statements: PostgresStatements,
     /// The session's first login. `RESET` returns to its settings.
@@ -33,7 +33,7 @@ pub struct SessionSettings {
 }
 
 impl SessionSettings {
-    pub fn new(holder: &mut SqlHolder<'_, Postgres>) -> SessionSettings {
+    pub(crate) fn new(holder: &mut SqlHolder<'_, Postgres>) -> SessionSettings {
         SessionSettings {
             names: SessionNames::new(holder, DEFAULT_TOKEN_NAME),
             statements: PostgresStatements::default(),
@@ -42,7 +42,7 @@ impl SessionSettings {
     }
 
     /// See [`crate::protocols::sql::DatabaseDialect::screen`].
-    pub fn screen(
+    pub(crate) fn screen(
         &mut self,
         holder: &mut SqlHolder<'_, Postgres>,
         conversation: &PostgresConversation,
@@ -334,4 +334,4 @@ fn has_match(source: &LoginSource, text: &[u8]) -> bool {
 }
 
 /// The usual name of the token.
-pub const DEFAULT_TOKEN_NAME: &str = "fencegate.token";
+pub(crate) const DEFAULT_TOKEN_NAME: &str = "fencegate.token";

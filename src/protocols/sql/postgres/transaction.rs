@@ -27,7 +27,7 @@ type PostgresSideChannel<'a> = SideChannel<'a, PostgresConversation>;
 
 /// What a session remembers between its messages.
 #[derive(Debug, Default)]
-pub struct PooledState {
+pub(crate) struct PooledState {
     messages: PostgresMessages,
     /// The client has got an error that the server knows nothing of, and has sent no Sync since.
     is_skipping: bool,

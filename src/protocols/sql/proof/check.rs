@@ -43,7 +43,7 @@ impl ProofState {
 
     /// Whether a session has been orphaned since this session's last probe.
     #[inline]
-    pub fn has_new_orphans<D: DatabaseDialect>(holder: &SqlHolder<'_, D>) -> bool {
+    pub(crate) fn has_new_orphans<D: DatabaseDialect>(holder: &SqlHolder<'_, D>) -> bool {
         holder.proof_state.orphan_count_at_last_check != holder.parts().1.orphans().count()
     }
 }

@@ -106,7 +106,7 @@ pub(crate) trait SessionQueries: DatabaseDialect {
 }
 
 impl SqlSessionId {
-    pub fn new(run: String, id: u64, start: String) -> SqlSessionId {
+    pub(crate) fn new(run: String, id: u64, start: String) -> SqlSessionId {
         SqlSessionId {
             format: FORMAT,
             server: String::new(),
@@ -121,7 +121,7 @@ impl SqlSessionId {
         }
     }
 
-    pub fn in_database(self, name: &str) -> SqlSessionId {
+    pub(crate) fn in_database(self, name: &str) -> SqlSessionId {
         SqlSessionId {
             database: Some(name.to_owned()),
             ..self
@@ -137,7 +137,7 @@ impl SqlSessionId {
 }
 
 impl SqlQueryError {
-    pub fn because(why: impl Display) -> SqlQueryError {
+    pub(crate) fn because(why: impl Display) -> SqlQueryError {
         SqlQueryError::Error {
             code: 0,
             text: PollError::quoted(why),

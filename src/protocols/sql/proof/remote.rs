@@ -27,7 +27,7 @@ use crate::wire::conversation::{ServerActivity, SqlConversation};
 impl RemoteWork {
     /// Whether these bytes of the client may start work that their response doesn't wait for.
     #[inline]
-    pub fn detaches(&mut self, piece: &[u8]) -> bool {
+    pub(crate) fn detaches(&mut self, piece: &[u8]) -> bool {
         if !self.parts.is_empty() && !self.detaches {
             let names = |function: &[u8]| {
                 piece

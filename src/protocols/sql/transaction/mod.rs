@@ -134,17 +134,17 @@ pub(crate) enum RelayAction<T> {
 /// The error for a statement that the gate has cancelled.
 pub(crate) struct CancelErrors {
     /// The error if the server has undone all of the transaction's work: see [`SqlConversation::is_aborted`].
-    pub if_aborted: TransactionRefusal,
-    pub otherwise: TransactionRefusal,
+    pub(crate) if_aborted: TransactionRefusal,
+    pub(crate) otherwise: TransactionRefusal,
 }
 
 /// How the server has come to rest.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct QuiesceOutcome {
     /// The client gets an error for one of its last messages.
-    pub has_failed: bool,
+    pub(crate) has_failed: bool,
     /// The gate has ended a series of messages that the client had not finished.
-    pub has_aborted_batch: bool,
+    pub(crate) has_aborted_batch: bool,
 }
 
 /// Relays until the session has to end. Each scope's future is boxed, so that it has only the size that it needs.

@@ -10,9 +10,9 @@ use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 /// The server's side of a session while nothing is relayed. When it is dropped, the relay gets the responses.
 pub(crate) struct SideChannel<'a, C: SqlConversation> {
     server: &'a mut UpstreamConn,
-    pub conversation: &'a mut C,
+    pub(crate) conversation: &'a mut C,
     /// The bytes that the client gets next. `conversation` has seen all of them.
-    pub responses: Vec<u8>,
+    pub(crate) responses: Vec<u8>,
     response_len: &'a mut usize,
 }
 
@@ -34,7 +34,7 @@ impl<'a, C: SqlConversation> SideChannel<'a, C> {
     }
 
     /// Whether the server has answered everything.
-    pub fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_at_rest(&self) -> bool {
         self.conversation.activity() == ServerActivity::Idle && !self.conversation.is_receiving()
     }
 
@@ -42,7 +42,7 @@ impl<'a, C: SqlConversation> SideChannel<'a, C> {
     ///
     /// # Errors
     /// The connection broke.
-    pub async fn send(&mut self, messages: &[u8]) -> Result<(), SqlSessionEnd> {
+    pub(crate) async fn send(&mut self, messages: &[u8]) -> Result<(), SqlSessionEnd> {
         let mut rest = messages;
         while let ClientInput::Piece(len) = self.conversation.peek(rest)? {
             self.conversation.send(&rest[..len]);
@@ -56,7 +56,7 @@ impl<'a, C: SqlConversation> SideChannel<'a, C> {
     ///
     /// # Errors
     /// The connection broke, or there are too many responses.
-    pub async fn next(&mut self) -> Result<Option<usize>, SqlSessionEnd> {
+    pub(crate) async fn next(&mut self) -> Result<Option<usize>, SqlSessionEnd> {
         let start = (!self.conversation.is_receiving()).then_some(self.responses.len());
         while self.responses.len() <= RESPONSES_MAX {
             if !self.take_piece()? {
@@ -79,7 +79,7 @@ impl<'a, C: SqlConversation> SideChannel<'a, C> {
     ///
     /// # Errors
     /// The connection broke.
-    pub async fn query(
+    pub(crate) async fn query(
         &mut self,
         messages: &[u8],
         is_async_message: fn(&[u8]) -> bool,

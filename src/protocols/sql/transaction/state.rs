@@ -49,10 +49,10 @@ enum TransactionPhase {
 /// A refusal that a client gets as an ordinary error.
 #[derive(Clone, Debug)]
 pub(crate) struct TransactionRefusal {
-    pub reason: Reason,
-    pub text: Arc<str>,
+    pub(crate) reason: Reason,
+    pub(crate) text: Arc<str>,
     /// The client has got an error in this transaction.
-    pub is_reported: bool,
+    pub(crate) is_reported: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -107,7 +107,7 @@ impl SqlTransaction {
     }
 
     /// The gate's names, and the rule's own harmless statements.
-    pub fn known<D: TransactionDialect>(
+    pub(crate) fn known<D: TransactionDialect>(
         &mut self,
         holder: &SqlHolder<'_, D>,
     ) -> (&ReservedNames, &HarmlessStatements) {
@@ -115,20 +115,20 @@ impl SqlTransaction {
     }
 
     /// Notes that the gate begins the transaction for the client, with the message that presents its first value.
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.is_open = true;
     }
 
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.is_open
     }
 
-    pub fn is_bound(&self) -> bool {
+    pub(crate) fn is_bound(&self) -> bool {
         matches!(self.phase, TransactionPhase::Bound { .. })
     }
 
     /// The error for the client's next message, whatever that is.
-    pub fn pending_error(&self) -> Option<&TransactionRefusal> {
+    pub(crate) fn pending_error(&self) -> Option<&TransactionRefusal> {
         match &self.phase {
             TransactionPhase::ErrorPending(failure) => Some(failure),
             _ => None,
@@ -139,7 +139,7 @@ impl SqlTransaction {
     ///
     /// # Errors
     /// The message is refused.
-    pub fn decide<D: TransactionDialect>(
+    pub(crate) fn decide<D: TransactionDialect>(
         &mut self,
         holder: &mut SqlHolder<'_, D>,
         message: &MessageSteps,
@@ -331,12 +331,12 @@ impl SqlTransaction {
     }
 
     /// What the server has done for the transaction, and the values that the transaction has presented.
-    pub fn restart_loss(&self) -> (RestartLoss, &PresentedValues) {
+    pub(crate) fn restart_loss(&self) -> (RestartLoss, &PresentedValues) {
         (self.sent.restart_loss, &self.presented)
     }
 
     /// The values that the transaction has presented.
-    pub fn presented(&self) -> &PresentedValues {
+    pub(crate) fn presented(&self) -> &PresentedValues {
         &self.presented
     }
 
@@ -352,18 +352,18 @@ impl SqlTransaction {
     }
 
     /// Whether the transaction could begin again, and its client would notice nothing.
-    pub fn can_begin_again(&self) -> bool {
+    pub(crate) fn can_begin_again(&self) -> bool {
         self.sent.restart_loss == RestartLoss::None
     }
 
     /// The next statement will see all that is committed by then.
-    pub fn record_no_snapshot(&mut self) {
+    pub(crate) fn record_no_snapshot(&mut self) {
         self.sent.has_snapshot = false;
         self.queued.has_snapshot = false;
     }
 
     /// The client has got the error of [`MessageHandling::Fails`].
-    pub fn record_reported(&mut self) {
+    pub(crate) fn record_reported(&mut self) {
         match &mut self.phase {
             TransactionPhase::Refused(failure) => failure.is_reported = true,
             TransactionPhase::ErrorPending(_) => self.phase = TransactionPhase::Empty,

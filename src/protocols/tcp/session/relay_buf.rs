@@ -10,7 +10,7 @@ use crate::net::{NetStream, SplicePipe};
 
 /// One direction's bytes.
 #[derive(Debug, Default)]
-pub struct RelayBuf {
+pub(crate) struct RelayBuf {
     buf: ByteBuf,
     /// While there is a pipe, `buf` is empty.
     pipe: Option<SplicePipe>,
@@ -33,18 +33,18 @@ impl From<ByteBuf> for RelayBuf {
 
 impl RelayBuf {
     /// Whether all bytes have been taken.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.buf.is_empty() && self.pipe.as_ref().is_none_or(SplicePipe::is_empty)
     }
 
     /// Throws all bytes away.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.buf.clear();
         self.pipe = None;
     }
 
     /// Gives the buffer back, if it is empty.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         if self.is_empty() {
             self.pipe = None;
             self.is_pipe_refused = false;
@@ -53,7 +53,7 @@ impl RelayBuf {
     }
 
     /// One read from a client. All earlier bytes must have been taken.
-    pub fn read_client(&mut self, client: &mut NetStream) -> io::Result<usize> {
+    pub(crate) fn read_client(&mut self, client: &mut NetStream) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
             return pipe.fill(client, usize::MAX);
         }
@@ -62,7 +62,7 @@ impl RelayBuf {
     }
 
     /// One read from the backend. All earlier bytes must have been taken.
-    pub fn read_backend(&mut self, conn: &mut UpstreamConn) -> io::Result<usize> {
+    pub(crate) fn read_backend(&mut self, conn: &mut UpstreamConn) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
             return pipe.fill(conn.stream(), usize::MAX);
         }
@@ -71,7 +71,7 @@ impl RelayBuf {
     }
 
     /// One write to the backend.
-    pub fn write_backend(
+    pub(crate) fn write_backend(
         &mut self,
         conn: &mut UpstreamConn,
         flight: &mut Flight<'_>,
@@ -92,7 +92,7 @@ impl RelayBuf {
     }
 
     /// One write to the client.
-    pub fn write_client(&mut self, client: &mut NetStream, backend: &NetStream) -> io::Result<usize> {
+    pub(crate) fn write_client(&mut self, client: &mut NetStream, backend: &NetStream) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
             return pipe.pour(client);
         }

@@ -14,17 +14,17 @@ use crate::hold::{HolderTokens, InternalPort};
 use crate::setup::target::{TargetGate, VerifyTarget};
 
 pub(super) struct ScratchFile<'p> {
-    pub target: &'p VerifyTarget,
-    pub is_s3: bool,
+    pub(crate) target: &'p VerifyTarget,
+    pub(crate) is_s3: bool,
     /// Whether the store is WebDAV. This is known only after a PUT has failed.
-    pub is_dav: bool,
-    pub login: HttpStoreLogin,
+    pub(crate) is_dav: bool,
+    pub(crate) login: HttpStoreLogin,
     /// The version ids that the writes have created in a versioned bucket.
-    pub versions: Vec<String>,
+    pub(crate) versions: Vec<String>,
     /// Whether no file can be written. Each write is then replaced by a HEAD that only the gate judges (`claims.rs`).
-    pub uses_claims: bool,
+    pub(crate) uses_claims: bool,
     /// The header fields that the bucket's policy requires on a write.
-    pub required_headers: RequiredHeaders,
+    pub(crate) required_headers: RequiredHeaders,
     /// The token of the first write, for a listener at which a GET needs one too.
     token: Option<HolderTokens>,
 }
@@ -33,7 +33,7 @@ pub(super) struct ScratchFile<'p> {
 type StoreResponse = Result<Response<Bytes>, ClientError>;
 
 impl<'p> ScratchFile<'p> {
-    pub fn new(target: &'p VerifyTarget) -> ScratchFile<'p> {
+    pub(crate) fn new(target: &'p VerifyTarget) -> ScratchFile<'p> {
         ScratchFile {
             target,
             is_s3: false,
@@ -47,7 +47,7 @@ impl<'p> ScratchFile<'p> {
     }
 
     /// Creates the file. After a denial, it retries with the header fields that the bucket's policy may require.
-    pub async fn first_put(&mut self, token: &HolderTokens) -> StoreResponse {
+    pub(crate) async fn first_put(&mut self, token: &HolderTokens) -> StoreResponse {
         let VerifyTarget {
             gates, name, subject, ..
         } = self.target;
@@ -76,13 +76,18 @@ impl<'p> ScratchFile<'p> {
         Ok(plain)
     }
 
-    pub async fn put(&mut self, gate: &TargetGate, token: &HolderTokens, content: &str) -> StoreResponse {
+    pub(crate) async fn put(
+        &mut self,
+        gate: &TargetGate,
+        token: &HolderTokens,
+        content: &str,
+    ) -> StoreResponse {
         self.request(gate, Some(token), "PUT", &self.target.subject, content)
             .await
     }
 
     /// Removes the file, with each of its versions.
-    pub async fn delete(&mut self, token: &HolderTokens) -> Result<(), ClientError> {
+    pub(crate) async fn delete(&mut self, token: &HolderTokens) -> Result<(), ClientError> {
         loop {
             let version = self
                 .versions
@@ -103,13 +108,13 @@ impl<'p> ScratchFile<'p> {
     }
 
     /// Whether a read of this path returns the content of the first write.
-    pub async fn has_first_content_at(&mut self, request_target: &str) -> Result<bool, ClientError> {
+    pub(crate) async fn has_first_content_at(&mut self, request_target: &str) -> Result<bool, ClientError> {
         let content = self.read(request_target).await?;
         Ok(content.is_some_and(|content| content == self.target.name))
     }
 
     /// Reads a file through the first gate. `None` if there is no such file.
-    pub async fn read(&mut self, request_target: &str) -> Result<Option<Bytes>, ClientError> {
+    pub(crate) async fn read(&mut self, request_target: &str) -> Result<Option<Bytes>, ClientError> {
         match with_step_timeout(self.request(&self.target.gates[0], None, "GET", request_target, "")).await? {
             response if response.status() == 404 => Ok(None),
             response => success_body(response).map(Some),
@@ -130,7 +135,7 @@ impl<'p> ScratchFile<'p> {
     }
 
     /// Sends a request. A read is sent without a token first, and again with one if the gate counts it as a write.
-    pub async fn request(
+    pub(crate) async fn request(
         &mut self,
         gate: &TargetGate,
         token: Option<&HolderTokens>,
@@ -171,7 +176,7 @@ impl<'p> ScratchFile<'p> {
 
     /// Sends a HEAD for the file with one extra header field. The field asks the gate either to check the HEAD as if it
     /// were a write (`claims.rs`), or to report how it would fence a write.
-    pub async fn head(
+    pub(crate) async fn head(
         &mut self,
         gate: &TargetGate,
         token: Option<&HolderTokens>,

@@ -100,7 +100,7 @@ fn folders_of(listener: &ExistingListener) -> Vec<ProtectedFolder> {
 }
 
 impl ProtectedFolder {
-    pub fn new<'t>(
+    pub(crate) fn new<'t>(
         segments: impl Iterator<Item = &'t str>,
         reads: impl IntoIterator<Item = &'t str>,
     ) -> ProtectedFolder {
@@ -126,7 +126,7 @@ impl ProtectedFolder {
 impl BlockedWriters {
     /// The job's users. `users` has an entry for each of its logins. A web server knows the user only with Basic
     /// authentication, so any other login is an error.
-    pub fn of_job<'u>(
+    pub(crate) fn of_job<'u>(
         users: impl Iterator<Item = Option<&'u str>>,
     ) -> Result<BlockedWriters, SetupInputError> {
         let is_plain = |user: &&str| {
@@ -169,7 +169,7 @@ impl BlockedWriters {
 
 impl WebServer {
     /// Recognizes the server by the `Server` field of a response.
-    pub fn named(server: &str) -> Option<WebServer> {
+    pub(crate) fn named(server: &str) -> Option<WebServer> {
         let product = server.split('/').next();
         [WebServer::Nginx, WebServer::Apache]
             .into_iter()
@@ -184,7 +184,7 @@ impl WebServer {
     }
 
     /// The instructions that close the folders to direct writes.
-    pub fn close(
+    pub(crate) fn close(
         self,
         url: &Endpoint,
         folders: &[ProtectedFolder],

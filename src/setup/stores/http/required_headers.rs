@@ -17,7 +17,7 @@ pub(super) struct RequiredHeaders(Vec<(String, String)>);
 impl RequiredHeaders {
     /// The sets of fields to try, in their order. `policies` are those of the bucket and of the job's user, as far as
     /// the job may read them.
-    pub fn all(policies: &[Value], has_tls: bool) -> Vec<RequiredHeaders> {
+    pub(crate) fn all(policies: &[Value], has_tls: bool) -> Vec<RequiredHeaders> {
         let named = fields_required_by(policies);
         let usual: [&[_]; 3] = [&[], &[(ENCRYPTION, "AES256")], &[(ENCRYPTION, "aws:kms")]];
         // Stores accept a client's own encryption key only over TLS.
@@ -37,7 +37,7 @@ impl RequiredHeaders {
 
     /// The fields for a request with this method. A PUT needs all, and a GET only those of the client's encryption
     /// key.
-    pub fn fields(&self, method: &str) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn fields(&self, method: &str) -> impl Iterator<Item = (&str, &str)> {
         let all = self.0.iter().map(|(name, value)| (&**name, &**value));
         let writes = method == "PUT";
         let reads = method == "GET";
@@ -45,7 +45,7 @@ impl RequiredHeaders {
     }
 
     /// The names of the fields as " and NAME, NAME", for a sentence about a PUT. Empty if there are no fields.
-    pub fn in_words(&self) -> String {
+    pub(crate) fn in_words(&self) -> String {
         let names = Vec::from_iter(self.0.iter().map(|(name, _)| &**name));
         String::from_iter(names.first().map(|_| format!(" and {}", names.join(", "))))
     }

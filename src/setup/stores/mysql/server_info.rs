@@ -10,19 +10,19 @@ use crate::setup::stores::sql::{ExistingJobs, SqlAccount};
 
 /// The server's view of a login from this host. If `init` can't log in, the fields have default values.
 pub(super) struct MysqlServerInfo {
-    pub product: Option<String>,
+    pub(crate) product: Option<String>,
     /// An id that tells servers apart. A replica or a cluster node has none, because it has another server's data.
-    pub server: Option<String>,
+    pub(crate) server: Option<String>,
     /// This host's name or address, as the server sees it.
-    pub gate: String,
+    pub(crate) gate: String,
     /// The host part of the account, which may be a pattern such as `%`.
-    pub hosts: String,
+    pub(crate) hosts: String,
 }
 
 impl MysqlServerInfo {
     /// Queries the server for `init`. It is an error if the account is only for this host, because the job's hosts could
     /// then use it through the gate.
-    pub async fn of(
+    pub(crate) async fn of(
         draft: &ConfigDraft,
         account: &SqlAccount<'_>,
         existing_jobs: &ExistingJobs,
@@ -53,7 +53,7 @@ impl MysqlServerInfo {
 
     /// Queries the server. `None` without a login. It doesn't test the server with a wrong password, which could
     /// lock the account. Instead, a server that checks no passwords is recognized because it names no account.
-    pub async fn query(account: &SqlAccount<'_>) -> io::Result<Option<MysqlServerInfo>> {
+    pub(crate) async fn query(account: &SqlAccount<'_>) -> io::Result<Option<MysqlServerInfo>> {
         let response = account.query(SERVER_INFO_QUERY).await?.concat();
         let [product, gate, current, server] = response.splitn(4, '\n').collect::<Vec<_>>()[..] else {
             return Ok(None);
@@ -76,7 +76,7 @@ impl MysqlServerInfo {
         }))
     }
 
-    pub fn is_mariadb(&self) -> bool {
+    pub(crate) fn is_mariadb(&self) -> bool {
         self.product
             .as_ref()
             .is_some_and(|product| product.starts_with("MariaDB"))

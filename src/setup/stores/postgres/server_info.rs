@@ -11,24 +11,24 @@ use crate::setup::stores::sql::SqlAccount;
 /// The result of [`SERVER_INFO_QUERY`].
 #[derive(Deserialize)]
 pub(super) struct PostgresServerInfo {
-    pub product: String,
+    pub(crate) product: String,
     /// The server's start time, which tells servers apart. A standby has none, because it has another server's data.
-    pub started_at: Option<String>,
+    pub(crate) started_at: Option<String>,
     /// This host's address, as the server sees it.
-    pub seen_as: Option<IpAddr>,
+    pub(crate) seen_as: Option<IpAddr>,
     /// Whether the account may create databases.
-    pub may_create: bool,
-    pub may_replicate: bool,
+    pub(crate) may_create: bool,
+    pub(crate) may_replicate: bool,
     /// Whether a provider runs the server, and keeps the superuser and the files for itself. It is recognized by the
     /// name of the role that such providers give to their customers.
-    pub is_hosted: bool,
+    pub(crate) is_hosted: bool,
     /// All databases that accept connections.
-    pub all: Vec<String>,
+    pub(crate) all: Vec<String>,
 }
 
 impl PostgresServerInfo {
     /// Queries the server. `None` if the login needs the job's password, and that is unknown.
-    pub async fn of(account: &SqlAccount<'_>) -> io::Result<Option<PostgresServerInfo>> {
+    pub(crate) async fn of(account: &SqlAccount<'_>) -> io::Result<Option<PostgresServerInfo>> {
         let response = account.query(SERVER_INFO_QUERY).await?.pop();
         Ok(response.map(|json| serde_json::from_str(&json)).transpose()?)
     }

@@ -12,12 +12,12 @@ pub(super) struct RedisSetupClient {
     user: String,
     connection: RedisClientConnection,
     /// The password that the server has accepted.
-    pub password: Option<String>,
+    pub(crate) password: Option<String>,
 }
 
 impl RedisSetupClient {
     /// Logs in if possible. A failed login is no error here, because the server may need none, as Sentinels often do.
-    pub async fn open(stream: NetStream, url: &Endpoint) -> RedisSetupClient {
+    pub(crate) async fn open(stream: NetStream, url: &Endpoint) -> RedisSetupClient {
         let login = url.login();
         let mut redis = RedisSetupClient {
             user: login.user.clone().unwrap_or("default".into()),
@@ -40,12 +40,12 @@ impl RedisSetupClient {
     }
 
     /// Sends a command and reads its reply. An error reply becomes an `Err`.
-    pub async fn command(&mut self, words: &[&str]) -> Result<RespValue, ClientError> {
+    pub(crate) async fn command(&mut self, words: &[&str]) -> Result<RespValue, ClientError> {
         self.connection.send(&[words]).await?;
         self.reply().await
     }
 
-    pub async fn reply(&mut self) -> Result<RespValue, ClientError> {
+    pub(crate) async fn reply(&mut self) -> Result<RespValue, ClientError> {
         let reply = self.connection.read_reply().await?;
         let Some((code, text)) = reply.error() else {
             return Ok(reply);

@@ -47,7 +47,7 @@ impl ScratchKey<'_> {
 
     /// Sends a command to the gate through a local port that adds the token, and follows one redirect of a cluster.
     /// The local port rewrites such a redirect, so that it names another local port.
-    pub async fn command(
+    pub(crate) async fn command(
         &self,
         gate: &TargetGate,
         token: Option<&HolderTokens>,

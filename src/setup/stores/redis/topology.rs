@@ -17,22 +17,22 @@ use crate::wire::resp::addresses::NodeLine;
 /// The servers and the Sentinels of one Redis.
 pub(super) struct RedisTopology {
     /// An id that tells stores apart, whichever address leads to them.
-    pub id: Option<String>,
-    pub kind: &'static str,
+    pub(crate) id: Option<String>,
+    pub(crate) kind: &'static str,
     /// The `HOST:PORT` of each server, including the replicas.
-    pub servers: Vec<String>,
+    pub(crate) servers: Vec<String>,
     /// Whether the server lacks `ACL` or `CONFIG`, which a lock-down by password needs.
-    pub is_hosted: bool,
+    pub(crate) is_hosted: bool,
     sentinels: Option<SentinelGroup>,
 }
 
 /// The upstream of one listener.
 pub(super) struct ListenerUpstream {
-    pub url: String,
+    pub(crate) url: String,
     /// The name in the node's certificate, if the node is known only by its address.
-    pub certified_name: Option<String>,
+    pub(crate) certified_name: Option<String>,
     /// The server that this upstream leads to now.
-    pub direct: Endpoint,
+    pub(crate) direct: Endpoint,
 }
 
 struct SentinelGroup {
@@ -43,7 +43,7 @@ struct SentinelGroup {
 
 impl RedisTopology {
     /// Discovers the topology. If the URL names Sentinels, `service` is the name under which they know the primary.
-    pub async fn find(url: &Endpoint, service: Option<String>) -> io::Result<RedisTopology> {
+    pub(crate) async fn find(url: &Endpoint, service: Option<String>) -> io::Result<RedisTopology> {
         let mut redis = open(url, &url.address()).await?;
         let info = redis
             .command(&["INFO"])
@@ -150,23 +150,23 @@ impl RedisTopology {
         })
     }
 
-    pub fn password_of_sentinels(&self) -> Option<&str> {
+    pub(crate) fn password_of_sentinels(&self) -> Option<&str> {
         self.sentinels.as_ref()?.password.as_deref()
     }
 
-    pub fn sentinels(&self) -> &[String] {
+    pub(crate) fn sentinels(&self) -> &[String] {
         self.sentinels
             .as_ref()
             .map_or(&[], |sentinels| &sentinels.addresses)
     }
 
     /// The name under which the Sentinels know the primary.
-    pub fn service(&self) -> Option<&str> {
+    pub(crate) fn service(&self) -> Option<&str> {
         Some(&self.sentinels.as_ref()?.service)
     }
 
     /// The upstream of each listener: one for all Sentinels, or else one for each server.
-    pub fn upstreams(&self, url: &Endpoint) -> io::Result<Vec<ListenerUpstream>> {
+    pub(crate) fn upstreams(&self, url: &Endpoint) -> io::Result<Vec<ListenerUpstream>> {
         let scheme = scheme(url);
         let query = url.query_for_upstream();
         if let Some(service) = self.service() {

@@ -15,8 +15,8 @@ use crate::setup::stores::drafting::read_secret_file;
 /// The paths of the files with an access key and its secret key.
 #[derive(Clone)]
 pub(super) struct KeyFiles {
-    pub access: String,
-    pub secret: String,
+    pub(crate) access: String,
+    pub(crate) secret: String,
 }
 
 /// The value of `upstream.credentials`. `files` have the gate's keys. With `None`, the gate uses the options' role.
@@ -62,7 +62,7 @@ fn keys_of_role(role: RoleSource) -> io::Result<Yaml> {
 }
 
 impl KeyFiles {
-    pub fn add(draft: &mut ConfigDraft, name: &str, keys: &S3Keys) -> io::Result<KeyFiles> {
+    pub(crate) fn add(draft: &mut ConfigDraft, name: &str, keys: &S3Keys) -> io::Result<KeyFiles> {
         Ok(KeyFiles {
             access: draft.add_secret(&format!("{name}-access-key"), keys.access_key())?,
             secret: draft.add_secret(&format!("{name}-secret-key"), keys.secret_key())?,
@@ -70,12 +70,12 @@ impl KeyFiles {
     }
 
     /// The files with the gate's own keys. `None` if the gate doesn't sign, or has a role.
-    pub fn of_gate(listener: &ExistingListener) -> Option<KeyFiles> {
+    pub(crate) fn of_gate(listener: &ExistingListener) -> Option<KeyFiles> {
         KeyFiles::read(&listener.upstream["credentials"]["s3"])
     }
 
     /// The key files of each client that may write.
-    pub fn of_clients(listener: &ExistingListener) -> impl Iterator<Item = KeyFiles> {
+    pub(crate) fn of_clients(listener: &ExistingListener) -> impl Iterator<Item = KeyFiles> {
         listener
             .writers()
             .filter_map(|client| KeyFiles::read(&client["s3"]))
@@ -89,13 +89,13 @@ impl KeyFiles {
     }
 
     /// Whether a client of the listener has these very files, also through a symbolic link.
-    pub fn are_shared_with_client(&self, listener: &ExistingListener) -> bool {
+    pub(crate) fn are_shared_with_client(&self, listener: &ExistingListener) -> bool {
         let real =
             |files: &KeyFiles| [&files.access, &files.secret].map(|path| std::fs::canonicalize(path).ok());
         KeyFiles::of_clients(listener).any(|files| real(&files) == real(self))
     }
 
-    pub fn keys(&self) -> Yaml {
+    pub(crate) fn keys(&self) -> Yaml {
         yaml! { access_key_file: &*self.access, secret_key_file: &*self.secret }
     }
 }

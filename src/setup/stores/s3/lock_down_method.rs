@@ -34,7 +34,7 @@ pub(super) enum S3LockDownMethod {
 impl S3LockDownMethod {
     /// Chooses the method for a new listener. `keys` are the job's permanent keys. Without them, a policy would
     /// have to go to a role that `init` doesn't know, so the default is a lock-down by network.
-    pub fn of_new(
+    pub(crate) fn of_new(
         draft: &mut ConfigDraft,
         listener: &str,
         (bucket, product): (&HttpLocation<'_>, S3Product),
@@ -58,7 +58,7 @@ impl S3LockDownMethod {
     }
 
     /// The method of an existing listener. If the listener lacks a secret that its store could demand, this adds one.
-    pub fn of_existing(
+    pub(crate) fn of_existing(
         draft: &mut ConfigDraft,
         listener: &ExistingListener,
         product: S3Product,
@@ -81,14 +81,14 @@ impl S3LockDownMethod {
         })
     }
 
-    pub fn referer_file(&self) -> Option<&str> {
+    pub(crate) fn referer_file(&self) -> Option<&str> {
         match self {
             S3LockDownMethod::Secret { file } => Some(file),
             S3LockDownMethod::OwnUser { .. } | S3LockDownMethod::Network => None,
         }
     }
 
-    pub async fn add_step(
+    pub(crate) async fn add_step(
         &self,
         draft: &mut ConfigDraft,
         listener: &str,

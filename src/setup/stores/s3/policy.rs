@@ -13,7 +13,7 @@ pub(super) struct PolicyResources(BTreeSet<String>);
 
 impl PolicyResources {
     /// Converts the `match.path` of some rules. Each capture becomes a wildcard, so no fenced object is left out.
-    pub fn of<'p>(paths: impl IntoIterator<Item = &'p str>) -> PolicyResources {
+    pub(crate) fn of<'p>(paths: impl IntoIterator<Item = &'p str>) -> PolicyResources {
         let mut names = BTreeSet::new();
         for path in paths {
             let name = with_wildcards(path.trim_matches('/'));
@@ -30,7 +30,7 @@ impl PolicyResources {
         PolicyResources(names)
     }
 
-    pub fn of_listener(listener: &ExistingListener) -> PolicyResources {
+    pub(crate) fn of_listener(listener: &ExistingListener) -> PolicyResources {
         PolicyResources::of(
             listener
                 .fenced_rules()
@@ -39,7 +39,7 @@ impl PolicyResources {
     }
 
     /// The patterns for objects, without the buckets themselves.
-    pub fn of_objects(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn of_objects(&self) -> impl Iterator<Item = &str> {
         self.0
             .iter()
             .map(String::as_str)
@@ -48,7 +48,7 @@ impl PolicyResources {
 
     /// The policy for the job's user or role. It only denies. With a secret, it exempts writes that have it in
     /// `Referer`.
-    pub fn denial(&self, product: S3Product, secret: Option<&str>) -> Value {
+    pub(crate) fn denial(&self, product: S3Product, secret: Option<&str>) -> Value {
         let actions = WRITE_ACTIONS
             .split(' ')
             .chain((product == S3Product::Minio).then_some("ForceDeleteBucket"));

@@ -17,7 +17,7 @@ pub(in crate::setup::stores) enum S3Product {
 
 impl S3Product {
     /// Detects the product at this URL. `region` is the region that requests to the store are signed for, or empty.
-    pub async fn at(url: &Endpoint, region: &str) -> io::Result<S3Product> {
+    pub(crate) async fn at(url: &Endpoint, region: &str) -> io::Result<S3Product> {
         S3Product::of(&HttpLocation::anonymous(url).await?, region).await
     }
 

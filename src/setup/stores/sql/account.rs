@@ -20,14 +20,14 @@ use crate::setup::stores::firewall::Firewall;
 /// One account of the job at a server.
 pub(in crate::setup::stores) struct SqlAccount<'u> {
     pub(super) database: &'static dyn SqlDriver,
-    pub user: String,
+    pub(crate) user: String,
     /// The job's password. It may be unknown on the gate's host.
-    pub password: Option<String>,
+    pub(crate) password: Option<String>,
     urls: Vec<&'u Endpoint>,
     /// The database of each URL.
-    pub databases: Vec<String>,
+    pub(crate) databases: Vec<String>,
     /// The URL by which the gate reaches the server, with this account's login.
-    pub server: Endpoint,
+    pub(crate) server: Endpoint,
     /// A database in which the login has worked.
     login_database: Option<String>,
     /// The entries of `databases` that don't exist at the server.
@@ -37,7 +37,7 @@ pub(in crate::setup::stores) struct SqlAccount<'u> {
 impl<'u> SqlAccount<'u> {
     /// Groups the URLs by user, and tries each login. `fallbacks` are databases to log in to if the job has not
     /// created its own yet.
-    pub async fn all_of(
+    pub(crate) async fn all_of(
         database: &'static dyn SqlDriver,
         urls: &[&'u Endpoint],
         fallbacks: &[&str],
@@ -135,7 +135,7 @@ impl<'u> SqlAccount<'u> {
         Ok(())
     }
 
-    pub async fn log_in(&self, database: &str) -> Result<(), ClientError> {
+    pub(crate) async fn log_in(&self, database: &str) -> Result<(), ClientError> {
         self.run(database, "SELECT 1").await.map(drop)
     }
 
@@ -157,7 +157,7 @@ impl<'u> SqlAccount<'u> {
     }
 
     /// Runs a query, and returns the first column of its result. The list is empty if `init` can't log in.
-    pub async fn query(&self, query: &str) -> io::Result<Vec<String>> {
+    pub(crate) async fn query(&self, query: &str) -> io::Result<Vec<String>> {
         match &self.login_database {
             Some(database) => Ok(self.run(database, query).await?),
             None => Ok(Vec::new()),
@@ -166,7 +166,7 @@ impl<'u> SqlAccount<'u> {
 
     /// Describes the whole server as the data that a new rule fences. The server's `id` comes from the one host that
     /// has answered, so it is ignored if the URL has several hosts.
-    pub fn target<'t>(&'t self, id: Option<&'t str>) -> RuleTarget<'t> {
+    pub(crate) fn target<'t>(&'t self, id: Option<&'t str>) -> RuleTarget<'t> {
         RuleTarget::server(
             &self.server,
             id.filter(|_| self.server.for_each_host().len() == 1),
@@ -175,7 +175,7 @@ impl<'u> SqlAccount<'u> {
 
     /// The listener's `upstream`. To find the primary among several servers, the gate logs in to `database` by
     /// itself. It uses the keys in `gate_user` for that, or else the job's account.
-    pub fn upstream(
+    pub(crate) fn upstream(
         &self,
         draft: &mut ConfigDraft,
         listener: &str,
@@ -197,7 +197,12 @@ impl<'u> SqlAccount<'u> {
 
     /// The rules for the databases in the account's URLs. A resource's name has the form `LISTENER/DATABASE`. The
     /// database in `resource` is left out, because the caller adds a rule for all databases.
-    pub fn named_rules(&self, draft: &mut ConfigDraft, fence: &Yaml, resource: Option<&str>) -> Vec<Yaml> {
+    pub(crate) fn named_rules(
+        &self,
+        draft: &mut ConfigDraft,
+        fence: &Yaml,
+        resource: Option<&str>,
+    ) -> Vec<Yaml> {
         // The rules of a service (`--guard`) don't contain that resource's name.
         let resource = resource.filter(|_| draft.options.guards.is_empty());
         let in_resource = resource.and_then(|name| Some(name.split_once('/')?.1));
@@ -211,12 +216,12 @@ impl<'u> SqlAccount<'u> {
     }
 
     /// The keys `name` and `match` of a rule for this account.
-    pub fn rule(&self, draft: &mut ConfigDraft, name: &str, database: Option<&str>) -> Yaml {
+    pub(crate) fn rule(&self, draft: &mut ConfigDraft, name: &str, database: Option<&str>) -> Yaml {
         yaml! { name: draft.unique_name(name), match: yaml! { user: &*self.user, database: database } }
     }
 
     /// The rule that keeps this account out of these databases, if there are any.
-    pub fn denying_rule(&self, draft: &mut ConfigDraft, databases: &[String]) -> Option<Yaml> {
+    pub(crate) fn denying_rule(&self, draft: &mut ConfigDraft, databases: &[String]) -> Option<Yaml> {
         let database = match databases {
             [] => return None,
             [one] => Yaml::from(&**one),
@@ -228,7 +233,12 @@ impl<'u> SqlAccount<'u> {
 
     /// Adds the account's `--via`, `--store` and trial reads to the draft. The pair is the listener's name and
     /// address. `product` is `None` if `init` can't log in.
-    pub fn add_steps(&self, draft: &mut ConfigDraft, (name, listener): (&str, &str), product: Option<&str>) {
+    pub(crate) fn add_steps(
+        &self,
+        draft: &mut ConfigDraft,
+        (name, listener): (&str, &str),
+        product: Option<&str>,
+    ) {
         let SqlAccount { user, server, .. } = self;
         for (url, database) in self.urls.iter().zip(&self.databases) {
             let via = draft.add_via("DATABASE_URL", url, listener, user);
@@ -275,7 +285,7 @@ impl<'u> SqlAccount<'u> {
     }
 
     /// Adds a lock-down that closes the whole server to other hosts.
-    pub async fn lock_down_network(&self, draft: &mut ConfigDraft) -> io::Result<()> {
+    pub(crate) async fn lock_down_network(&self, draft: &mut ConfigDraft) -> io::Result<()> {
         let step = Firewall::of(&self.server).close_from_here(&self.server).await?;
         draft.lock_down_by_address(step);
         draft.steps.closes_server = true;
@@ -283,7 +293,7 @@ impl<'u> SqlAccount<'u> {
     }
 
     /// Suggests a database at this server for the job's lock, unless an earlier store has suggested one.
-    pub fn suggest_lock(
+    pub(crate) fn suggest_lock(
         &self,
         draft: &mut ConfigDraft,
         (user, database): (&str, &str),

@@ -15,21 +15,21 @@ use crate::setup::draft::{ConfigDraft, Yaml, yaml};
 #[derive(Default)]
 pub(in crate::setup::stores) struct ExistingJobs {
     /// The resource that this job already has at the server.
-    pub resource: Option<String>,
+    pub(crate) resource: Option<String>,
     /// The existing listener that accepts all accounts of this job.
-    pub own: Option<ExistingListener>,
+    pub(crate) own: Option<ExistingListener>,
     /// The databases that only other jobs have named.
-    pub databases: Vec<String>,
+    pub(crate) databases: Vec<String>,
     /// The databases that both this job and another job have named.
     shared: BTreeSet<String>,
     /// The keys `username` and `password_file` for `upstream`, if a listener at the server gives the gate its own user.
-    pub gate_user: Option<Yaml>,
+    pub(crate) gate_user: Option<Yaml>,
 }
 
 impl ExistingJobs {
     /// Searches the existing listeners at the accounts' server. It is an error if another lock has one of the
     /// accounts.
-    pub async fn of(draft: &mut ConfigDraft, accounts: &[SqlAccount<'_>]) -> io::Result<ExistingJobs> {
+    pub(crate) async fn of(draft: &mut ConfigDraft, accounts: &[SqlAccount<'_>]) -> io::Result<ExistingJobs> {
         let server = &accounts[0].server;
         let addresses: Vec<_> = server.for_each_host().iter().map(|one| one.address()).collect();
         let mut found = ExistingJobs::default();
@@ -85,7 +85,7 @@ impl ExistingJobs {
 
     /// A name for the database in which the job takes its lock. No two jobs get the same name, because each account that
     /// may use such a database could acquire all locks in it.
-    pub fn lock_database(&self, account: &SqlAccount<'_>) -> String {
+    pub(crate) fn lock_database(&self, account: &SqlAccount<'_>) -> String {
         match &account.databases[0] {
             shared if self.shared.contains(shared) => format!("{shared}_{}_locks", account.user),
             own => format!("{own}_locks"),

@@ -86,7 +86,7 @@ impl ScratchObject for ScratchTable<'_> {
 }
 
 impl<'p> ScratchTable<'p> {
-    pub fn new(database: &'static dyn SqlDriver, target: &'p VerifyTarget) -> ScratchTable<'p> {
+    pub(crate) fn new(database: &'static dyn SqlDriver, target: &'p VerifyTarget) -> ScratchTable<'p> {
         ScratchTable {
             database,
             target,

@@ -21,7 +21,7 @@ use self::tree::RespTree;
 
 /// A kind of value with addresses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AddressListing {
+pub(crate) enum AddressListing {
     /// The errors `MOVED`, `ASK` and `REDIRECT`.
     Redirect,
     /// `CLUSTER SLOTS`.

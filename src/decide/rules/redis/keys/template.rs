@@ -9,7 +9,7 @@ use crate::decide::rules::{NameShape, ShapePart};
 
 /// How a rule names its resource.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct KeyTemplate {
+pub(crate) struct KeyTemplate {
     text: Box<str>,
     parts: Box<[KeyTemplatePart]>,
 }
@@ -25,7 +25,7 @@ impl KeyTemplate {
     ///
     /// # Errors
     /// The text says what is wrong, and how to write the template.
-    pub fn parse(text: &str, pattern: Option<&KeyPattern>) -> Result<KeyTemplate, String> {
+    pub(crate) fn parse(text: &str, pattern: Option<&KeyPattern>) -> Result<KeyTemplate, String> {
         let parts = split(text)?.into_iter().map(|piece| match piece {
             TemplatePiece::Text(text) => Ok(KeyTemplatePart::Text(text.into())),
             TemplatePiece::Placeholder(name) => index_of(name, pattern).map(KeyTemplatePart::Capture),
@@ -38,13 +38,13 @@ impl KeyTemplate {
 
     /// The template as written.
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.text
     }
 
     /// The names that the template can give.
     #[must_use]
-    pub fn shape(&self) -> NameShape {
+    pub(crate) fn shape(&self) -> NameShape {
         let parts = self.parts.iter().map(|part| match part {
             KeyTemplatePart::Text(text) => ShapePart::Text(text.clone()),
             // A capture can have slashes.

@@ -9,17 +9,17 @@ use crate::marks::ledger::etcd::jobs::WaitingCaller;
 #[derive(Default)]
 pub(super) struct TransactionBatch {
     /// For each resource, the operations that are planned for it. Without operations, the resource is only read.
-    pub memberships: Vec<(ResourceId, Vec<PlannedOp>)>,
+    pub(crate) memberships: Vec<(ResourceId, Vec<PlannedOp>)>,
     /// The resources that the gate *leaves*: it deletes the record which says that it uses them.
-    pub leaves: Vec<ResourceId>,
+    pub(crate) leaves: Vec<ResourceId>,
     /// New sessions at the store that are to be recorded, by their number.
-    pub sessions: Vec<(u64, (StoreSession, WaitingCaller))>,
+    pub(crate) sessions: Vec<(u64, (StoreSession, WaitingCaller))>,
     /// Sessions with a lost response that the other gates are to learn of.
-    pub lost: UnpublishedSessions,
+    pub(crate) lost: UnpublishedSessions,
     /// Keys to delete.
-    pub erased: Vec<String>,
+    pub(crate) erased: Vec<String>,
     /// See [`super::resource_txn::ResourceTxn::lost_at`].
-    pub lost_at: i64,
+    pub(crate) lost_at: i64,
 }
 
 impl TransactionBatch {

@@ -68,8 +68,8 @@ pub(crate) type RulesCheck = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 /// This gate's rules for naming resources, and the check of other gates' rules against them.
 #[derive(Clone)]
 pub(super) struct PublishedRules {
-    pub rules: String,
-    pub check: RulesCheck,
+    pub(crate) rules: String,
+    pub(crate) check: RulesCheck,
 }
 
 impl PublishedRules {

@@ -12,7 +12,7 @@ use crate::decide::proof::ResourceId;
 
 pub(super) struct IdleTracker {
     /// The `forget_after` of the marks.
-    pub after: Duration,
+    pub(crate) after: Duration,
     /// The oldest period comes first. Together they cover at least `after`, once that much time has passed.
     periods: VecDeque<IdlePeriod>,
 }

@@ -32,20 +32,20 @@ use crate::marks::ledger::{Floors, JoinResponse, LedgerError, RaisedBy, ResetAud
 
 pub(super) struct MembershipTable {
     registration: Rc<Registration>,
-    pub floors: Floors,
+    pub(crate) floors: Floors,
     slots: HashMap<ResourceId, MembershipSlot>,
     due_queue: BTreeSet<(Instant, ResourceId)>,
-    pub leaves: LazyLeaves,
+    pub(crate) leaves: LazyLeaves,
     /// The resources whose change waits for other gates.
     waiting: BTreeSet<ResourceId>,
     /// The latency of a transaction that doesn't queue in etcd.
-    pub round_trip: Duration,
+    pub(crate) round_trip: Duration,
 }
 
 pub(super) struct MembershipSlot {
-    pub name: Arc<str>,
-    pub audit: Option<ResetAudit>,
-    pub raisers: ResourceRaisers,
+    pub(crate) name: Arc<str>,
+    pub(crate) audit: Option<ResetAudit>,
+    pub(crate) raisers: ResourceRaisers,
     membership: Membership,
     /// The format of this gate's own token. It selects the floor, the lowest valid token for a resource without a mark.
     format: TokenFormat,
@@ -60,9 +60,9 @@ pub(super) struct MembershipSlot {
 /// When a successful transaction was sent, and its revision.
 #[derive(Clone, Copy)]
 pub(super) struct TransactionCommit {
-    pub sent_at: Instant,
+    pub(crate) sent_at: Instant,
     /// etcd's revision after the transaction.
-    pub revision: Revision,
+    pub(crate) revision: Revision,
 }
 
 impl MembershipSlot {

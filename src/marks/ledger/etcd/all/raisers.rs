@@ -14,9 +14,9 @@ use crate::marks::ledger::{RaiseRecord, RaisedBy};
 #[derive(Clone, Default)]
 pub(super) struct ResourceRaisers {
     /// The origin of the token that has come to this gate, and that this gate wants to store.
-    pub own: RaisedBy,
+    pub(crate) own: RaisedBy,
     /// The origin of the pending change that was last read from etcd.
-    pub pending: RaisedBy,
+    pub(crate) pending: RaisedBy,
 }
 
 impl ResourceRaisers {

@@ -24,28 +24,28 @@ use crate::marks::ledger::etcd::cluster::EtcdCluster;
 use crate::marks::ledger::etcd::term::OwnerTerm;
 
 pub(super) struct Registration {
-    pub cluster: Arc<EtcdCluster>,
-    pub group_state: Arc<GroupState>,
-    pub id: GateId,
-    pub term: Arc<OwnerTerm>,
+    pub(crate) cluster: Arc<EtcdCluster>,
+    pub(crate) group_state: Arc<GroupState>,
+    pub(crate) id: GateId,
+    pub(crate) term: Arc<OwnerTerm>,
     /// This gate's copy of the etcd keys that all gates watch.
-    pub roster: RefCell<Roster>,
-    pub renewal_gaps: Cell<RenewalGaps>,
-    pub keeper: RefCell<Option<Weak<dyn KeeperHandle>>>,
+    pub(crate) roster: RefCell<Roster>,
+    pub(crate) renewal_gaps: Cell<RenewalGaps>,
+    pub(crate) keeper: RefCell<Option<Weak<dyn KeeperHandle>>>,
     /// This gate's state for each lost session in the roster.
-    pub lost_orphans: RefCell<HashMap<LostSessionId, LostSessionState>>,
+    pub(crate) lost_orphans: RefCell<HashMap<LostSessionId, LostSessionState>>,
     /// This gate's lost sessions that the other gates should probe, by their numbers.
-    pub own_lost: RefCell<HashMap<u64, LostSessionValue>>,
+    pub(crate) own_lost: RefCell<HashMap<u64, LostSessionValue>>,
     /// The rules by which unused marks are deleted.
-    pub forget_policy: RefCell<Arc<ForgetPolicy>>,
+    pub(crate) forget_policy: RefCell<Arc<ForgetPolicy>>,
     /// The revision of the floors (the lowest valid tokens where marks were deleted) that the heartbeat has last seen.
-    pub listed_floors_revision: Cell<i64>,
+    pub(crate) listed_floors_revision: Cell<i64>,
     /// Set when a wait for another gate may have ended, so that the writer checks the waiting changes again.
-    pub needs_recheck: Cell<bool>,
+    pub(crate) needs_recheck: Cell<bool>,
     /// Wakes the writer.
-    pub wake_writer: Notify,
+    pub(crate) wake_writer: Notify,
     /// Limits the concurrent transactions that don't go through the writer.
-    pub side_transactions: Semaphore,
+    pub(crate) side_transactions: Semaphore,
 }
 
 /// The gate that has lost a session's response, and the session's number at that gate.
@@ -55,8 +55,8 @@ pub(super) type LostSessionId = (GateId, u64);
 /// result is synchronized with the session's key in etcd.
 #[derive(Clone)]
 pub(super) struct LostSessionState {
-    pub orphan: Arc<OrphanedSession>,
-    pub agreement: ProbeSync,
+    pub(crate) orphan: Arc<OrphanedSession>,
+    pub(crate) agreement: ProbeSync,
 }
 
 impl Registration {

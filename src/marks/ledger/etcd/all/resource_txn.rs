@@ -24,27 +24,27 @@ use crate::marks::ledger::etcd::values::{PrefixKeys, prefix_range_end};
 
 /// The inputs for one resource's part of a transaction.
 pub(super) struct ResourceTxn<'s> {
-    pub keys: &'s PrefixKeys,
-    pub name: &'s str,
-    pub id: ResourceId,
-    pub me: GateId,
+    pub(crate) keys: &'s PrefixKeys,
+    pub(crate) name: &'s str,
+    pub(crate) id: ResourceId,
+    pub(crate) me: GateId,
     /// The revision of the floors (the lowest valid tokens where marks were deleted) that the plan was based on.
-    pub floors: Revision,
+    pub(crate) floors: Revision,
     /// The revision up to which the plan has taken into account all store sessions with a lost response.
-    pub lost_at: i64,
+    pub(crate) lost_at: i64,
     /// The sequence number and the value of the audit entry for [`PlannedOp::Audit`].
-    pub audit: Option<(u64, Vec<u8>)>,
-    pub raisers: ResourceRaisers,
+    pub(crate) audit: Option<(u64, Vec<u8>)>,
+    pub(crate) raisers: ResourceRaisers,
 }
 
 /// The decoded response for one resource.
 #[derive(Default)]
 pub(super) struct ResourceOutcome {
-    pub view: ResourceView,
+    pub(crate) view: ResourceView,
     /// The previous mark, if a token that was sent along with a join has raised the mark.
-    pub before: Option<MarkLevel>,
+    pub(crate) before: Option<MarkLevel>,
     /// The origin of the view's pending change, or of its mark if no change is pending.
-    pub raised_by: RaisedBy,
+    pub(crate) raised_by: RaisedBy,
 }
 
 impl<'s> ResourceTxn<'s> {

@@ -21,37 +21,37 @@ use crate::marks::ledger::etcd::values::PrefixKeys;
 
 #[derive(Debug, Default)]
 pub(super) struct Roster {
-    pub gates: BTreeMap<GateId, RosterGate>,
+    pub(crate) gates: BTreeMap<GateId, RosterGate>,
     /// The gates that have a lease.
-    pub alive: BTreeSet<GateId>,
-    pub pending_changes: HashMap<ResourceId, RosterChange>,
+    pub(crate) alive: BTreeSet<GateId>,
+    pub(crate) pending_changes: HashMap<ResourceId, RosterChange>,
     /// The lost sessions, each with the revision of its key.
-    pub lost: HashMap<(GateId, u64), (LostSessionValue, i64)>,
+    pub(crate) lost: HashMap<(GateId, u64), (LostSessionValue, i64)>,
     /// The revision up to which `lost` is complete.
-    pub lost_at: i64,
+    pub(crate) lost_at: i64,
     /// The resources whose pending change was written or deleted since the writer last took this list.
-    pub changed_resources: Vec<ResourceId>,
+    pub(crate) changed_resources: Vec<ResourceId>,
     /// The revision of the latest listing.
-    pub listed_at: i64,
+    pub(crate) listed_at: i64,
 }
 
 #[derive(Debug)]
 pub(super) struct RosterGate {
-    pub value: GateValue,
-    pub revision: i64,
+    pub(crate) value: GateValue,
+    pub(crate) revision: i64,
     /// When this gate has first seen the record in its present state.
-    pub seen_at: Instant,
+    pub(crate) seen_at: Instant,
     /// The gate's writes that may still take effect. It is set once the gate has ended and its records were read.
-    pub unclean_run: Option<UncleanRun>,
+    pub(crate) unclean_run: Option<UncleanRun>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct RosterChange {
-    pub pending_change: PendingChange,
-    pub revision: Revision,
-    pub resource: String,
-    pub raised_by: RaisedBy,
-    pub seen_at: Instant,
+    pub(crate) pending_change: PendingChange,
+    pub(crate) revision: Revision,
+    pub(crate) resource: String,
+    pub(crate) raised_by: RaisedBy,
+    pub(crate) seen_at: Instant,
 }
 
 impl Roster {

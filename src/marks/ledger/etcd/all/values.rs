@@ -124,19 +124,19 @@ pub(super) fn nested(response: &TxnResponse) -> impl Iterator<Item = TxnResponse
 /// The value of `all:gate/ID`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
 pub(super) struct GateValue {
-    pub format: u32,
-    pub state: RegistrationState,
-    pub who: String,
-    pub version: String,
-    pub since_ms: u64,
-    pub owner_ttl_ms: u64,
-    pub settle_after_ms: u64,
+    pub(crate) format: u32,
+    pub(crate) state: RegistrationState,
+    pub(crate) who: String,
+    pub(crate) version: String,
+    pub(crate) since_ms: u64,
+    pub(crate) owner_ttl_ms: u64,
+    pub(crate) settle_after_ms: u64,
     /// The record stands for an earlier owner with `store.active: one`. That owner may have used every resource.
     #[serde(default)]
-    pub uses_all: bool,
+    pub(crate) uses_all: bool,
     /// The gate was told to stop. It is only a hint for other gates that stop.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub stopping: bool,
+    pub(crate) stopping: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
@@ -191,22 +191,22 @@ impl GateValue {
 /// The value of `about:ID`. It can be large, so the gates don't watch this key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
 pub(super) struct AboutValue {
-    pub format: u32,
+    pub(crate) format: u32,
     /// How the gate names resources, for other gates to compare.
-    pub rules: String,
+    pub(crate) rules: String,
     /// The gate's backends, each with the resources that it can write.
-    pub reaches: Vec<UpstreamReach>,
+    pub(crate) reaches: Vec<UpstreamReach>,
 }
 
 /// The value of `all:lost/ID/NUMBER`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
 pub(super) struct LostSessionValue {
-    pub format: u32,
-    pub session: StoreSession,
+    pub(crate) format: u32,
+    pub(crate) session: StoreSession,
     /// The hashes of the resources that the session has written to.
-    pub resources: Vec<String>,
+    pub(crate) resources: Vec<String>,
     /// The latest result of a probe for the session at the store.
-    pub sighting: Option<ProbeResult>,
+    pub(crate) sighting: Option<ProbeResult>,
 }
 
 /// The value of `all:want/HASH`: a pending change of a mark.

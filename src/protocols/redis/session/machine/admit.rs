@@ -50,7 +50,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// Checks that the server has accepted the client. A client without the server's password must not be able to raise a
     /// mark, which would lock others out.
-    pub fn check_auth(&self) -> Result<(), NotSent> {
+    pub(crate) fn check_auth(&self) -> Result<(), NotSent> {
         match self.server.auth {
             ServerAuthState::Accepted => Ok(()),
             ServerAuthState::Required => Err(NotSent::Error("NOAUTH Authentication required.".into())),
@@ -59,7 +59,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// Refuses these tokens if a comparison with the marks would refuse them now. It raises no mark.
-    pub fn check_tokens(&self, resources: &[CommandResource]) -> Result<(), NotSent> {
+    pub(crate) fn check_tokens(&self, resources: &[CommandResource]) -> Result<(), NotSent> {
         match self.context.check_tokens(resources) {
             Some(refused) => Err(self
                 .refusal_for_denial(FenceDenial::Refused(refused), resources)

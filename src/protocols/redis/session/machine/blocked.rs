@@ -12,11 +12,11 @@ use crate::wire::resp::{ReplySummary, write_command};
 /// A command that may wait for other clients.
 #[derive(Debug)]
 pub(crate) struct BlockingCommand {
-    pub stage: UnblockStage,
+    pub(crate) stage: UnblockStage,
     /// A copy of the command, if it is one of the server's built-in blocking writes.
-    pub pop: Option<BlockingPop>,
+    pub(crate) pop: Option<BlockingPop>,
     /// The command may belong to a module, which may keep running it after `CLIENT UNBLOCK`.
-    pub is_of_module: bool,
+    pub(crate) is_of_module: bool,
 }
 
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub(crate) struct BlockingPop {
 }
 
 impl BlockingCommand {
-    pub fn new(name: &str, pop: Option<BlockingPop>) -> BlockingCommand {
+    pub(crate) fn new(name: &str, pop: Option<BlockingPop>) -> BlockingCommand {
         BlockingCommand {
             stage: UnblockStage::Waiting,
             pop,
@@ -57,7 +57,7 @@ impl BlockingCommand {
     }
 
     /// Since when the gate tries to end the command, if it does.
-    pub fn unblocking_since(&self) -> Option<Instant> {
+    pub(crate) fn unblocking_since(&self) -> Option<Instant> {
         match self.stage {
             UnblockStage::Waiting => None,
             UnblockStage::Unblocking { since } => Some(since),
@@ -65,7 +65,7 @@ impl BlockingCommand {
         }
     }
 
-    pub fn unblocked_error(&self) -> Option<&ReplySummary> {
+    pub(crate) fn unblocked_error(&self) -> Option<&ReplySummary> {
         match &self.stage {
             UnblockStage::Probing { error, .. } => Some(error),
             UnblockStage::Waiting | UnblockStage::Unblocking { .. } => None,
@@ -73,19 +73,19 @@ impl BlockingCommand {
     }
 
     /// The command, if it is a pop without a token. Such a pop goes on waiting after a new holder has come.
-    pub fn pop_without_token(&self) -> Option<&BlockingPop> {
+    pub(crate) fn pop_without_token(&self) -> Option<&BlockingPop> {
         self.pop.as_ref().filter(|pop| !pop.has_token)
     }
 
     /// Whether the command is a pop with a token. The gate sends such a pop again if a reload renames its resource.
-    pub fn has_pop_with_token(&self) -> bool {
+    pub(crate) fn has_pop_with_token(&self) -> bool {
         self.pop.as_ref().is_some_and(|pop| pop.has_token)
     }
 }
 
 impl BlockingPop {
     /// `None` for other commands, for a malformed timeout, and for a command that is too large to keep.
-    pub fn of(name: &str, words: &[&[u8]], has_token: bool, now: Instant) -> Option<BlockingPop> {
+    pub(crate) fn of(name: &str, words: &[&[u8]], has_token: bool, now: Instant) -> Option<BlockingPop> {
         let (timeout_at, is_in_ms) = match name {
             "blpop" | "brpop" | "brpoplpush" | "blmove" | "bzpopmin" | "bzpopmax" => (words.len() - 1, false),
             "blmpop" | "bzmpop" => (1, false),
@@ -104,12 +104,12 @@ impl BlockingPop {
         })
     }
 
-    pub fn time_left(&self, now: Instant) -> Option<Duration> {
+    pub(crate) fn time_left(&self, now: Instant) -> Option<Duration> {
         Some(self.deadline?.saturating_duration_since(now))
     }
 
     /// The encoded command, with the remaining time as its timeout. `None` if the timeout has expired.
-    pub fn rest(mut self, now: Instant) -> Option<Vec<u8>> {
+    pub(crate) fn rest(mut self, now: Instant) -> Option<Vec<u8>> {
         match self.time_left(now).map(|left| left.as_millis()) {
             // Some servers round a millisecond down to 0, which means for ever.
             Some(0 | 1) => return None,

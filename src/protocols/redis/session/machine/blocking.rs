@@ -32,7 +32,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// A higher token has arrived for one of [`RedisMachine::flights_to_watch`]. Takes the command back if it is not sent
     /// yet, or else ends its wait.
-    pub fn on_fence_shut(&mut self, now: Instant) {
+    pub(crate) fn on_fence_shut(&mut self, now: Instant) {
         self.now = now;
         if !self.cut_if_stale() {
             self.stop_delaying(SessionNotice::DelaysHolder);
@@ -40,14 +40,14 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// The flights (admitted commands) of this client that a new holder may have to wait for.
-    pub fn flights_to_watch(&self, takes_replies: bool) -> impl Iterator<Item = &C::Flight> {
+    pub(crate) fn flights_to_watch(&self, takes_replies: bool) -> impl Iterator<Item = &C::Flight> {
         self.pending
             .flights_to_watch(takes_replies, self.outbox.is_paused)
     }
 
     /// Called when no byte can be moved. If the client delays a reload or a shutdown, this starts to end its command, and
     /// returns true: the session then has work again.
-    pub fn on_stall(&mut self, takes_replies: bool, now: Instant) -> Result<bool, RedisSessionEnd> {
+    pub(crate) fn on_stall(&mut self, takes_replies: bool, now: Instant) -> Result<bool, RedisSessionEnd> {
         self.now = now;
         let is_blocked = self.pending.is_blocked();
         // A reload must not leave a command waiting that could take an element from a newer holder.
@@ -73,7 +73,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// The blocking command, if the rules of a reload could refuse it or rename its resource.
-    pub fn exposed_command(&self) -> Option<&PendingReply<C::Flight>> {
+    pub(crate) fn exposed_command(&self) -> Option<&PendingReply<C::Flight>> {
         self.pending.blocking().filter(|reply| {
             reply.exposure.lacks_token
                 || reply.exposure.names_lock && self.pending.is_blocked()
@@ -101,7 +101,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// The client has left. The session goes on only to read the replies to writes that were sent (S8 in
     /// `contributing/design.md`).
     #[cold]
-    pub fn on_client_gone(&mut self, now: Instant) -> Result<(), RedisSessionEnd> {
+    pub(crate) fn on_client_gone(&mut self, now: Instant) -> Result<(), RedisSessionEnd> {
         self.input.presence = ClientPresence::Gone;
         if !self.pending.has_committed_write() {
             return Err(RedisSessionEnd::ClientGone);

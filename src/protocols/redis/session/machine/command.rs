@@ -20,23 +20,23 @@ use crate::protocols::redis::keys::CommandKeys;
 
 /// All that is known of a command so far.
 pub(super) struct CommandState<F> {
-    pub stage: CommandStage,
-    pub extent: CommandExtent,
+    pub(crate) stage: CommandStage,
+    pub(crate) extent: CommandExtent,
     /// How often the command was retried, if it is a blocking pop.
-    pub retries: u32,
-    pub role: CommandRole,
-    pub keys: CommandKeys,
-    pub reply: ReplyKind,
+    pub(crate) retries: u32,
+    pub(crate) role: CommandRole,
+    pub(crate) keys: CommandKeys,
+    pub(crate) reply: ReplyKind,
     /// The command needs a slot among `max_connections`. It may not run on a spare connection beyond that limit.
-    pub needs_slot: bool,
-    pub request: AdmissionRequest,
+    pub(crate) needs_slot: bool,
+    pub(crate) request: AdmissionRequest,
     /// The command's permit to be sent. Until the command is admitted, this is a placeholder without a token check.
-    pub flight: F,
+    pub(crate) flight: F,
     /// The command's token has become the new highest token of a resource.
-    pub has_raised: bool,
-    pub exposure: ReloadExposure,
+    pub(crate) has_raised: bool,
+    pub(crate) exposure: ReloadExposure,
     /// The command writes without a fence, and its duration is measured for `fencegate traffic`.
-    pub is_timed: bool,
+    pub(crate) is_timed: bool,
 }
 
 /// The next step of a command.
@@ -72,10 +72,10 @@ pub(super) enum CommandRole {
 /// The tokens of a command or a transaction that have to be compared.
 #[derive(Default)]
 pub(crate) struct AdmissionRequest {
-    pub resources: CommandResources,
-    pub write: bool,
+    pub(crate) resources: CommandResources,
+    pub(crate) write: bool,
     /// How long it may wait.
-    pub timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 /// The result of a stage.
@@ -152,14 +152,14 @@ pub(crate) enum NotSent {
 
 /// A command that waits for the shell.
 pub(crate) struct WaitingCommand<F> {
-    pub need: CommandNeed,
-    pub received: ReceivedCommand,
+    pub(crate) need: CommandNeed,
+    pub(crate) received: ReceivedCommand,
     pub(super) command: CommandState<F>,
 }
 
 impl<F: MachineFlight> CommandState<F> {
     #[inline]
-    pub fn new(extent: CommandExtent, retries: u32) -> Self {
+    pub(crate) fn new(extent: CommandExtent, retries: u32) -> Self {
         CommandState {
             stage: CommandStage::Screen,
             extent,
@@ -176,7 +176,7 @@ impl<F: MachineFlight> CommandState<F> {
         }
     }
 
-    pub fn apply(&mut self, result: NeedResult<F>) {
+    pub(crate) fn apply(&mut self, result: NeedResult<F>) {
         match result {
             NeedResult::Ready => {}
             NeedResult::Keys(keys) => self.keys = keys,
@@ -190,7 +190,7 @@ impl<F: MachineFlight> CommandState<F> {
     }
 
     /// Its name and kind, once the rules have judged it.
-    pub fn judged(&self) -> Option<(&str, CommandEffect)> {
+    pub(crate) fn judged(&self) -> Option<(&str, CommandEffect)> {
         let CommandRole::Data { name, kind } = &self.role else {
             return None;
         };
@@ -199,12 +199,12 @@ impl<F: MachineFlight> CommandState<F> {
 }
 
 impl<F> WaitingCommand<F> {
-    pub fn request(&self) -> &AdmissionRequest {
+    pub(crate) fn request(&self) -> &AdmissionRequest {
         &self.command.request
     }
 
     /// Whether one of its tokens has become a resource's highest token while the command waited for a slot.
-    pub fn has_raised(&self) -> bool {
+    pub(crate) fn has_raised(&self) -> bool {
         self.command.has_raised
     }
 }
@@ -218,7 +218,7 @@ impl AdmissionRequest {
         }
     }
 
-    pub fn has_token(&self) -> bool {
+    pub(crate) fn has_token(&self) -> bool {
         self.resources.iter().any(CommandResource::has_token)
     }
 }

@@ -59,7 +59,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// The request for which sending is paused.
-    pub fn paused_request(&self) -> AdmissionRequest {
+    pub(crate) fn paused_request(&self) -> AdmissionRequest {
         let next = self.pending.next_unsent();
         let resources = next.map(|next| next.resources.clone()).unwrap_or_default();
         let timeout = |resource: &CommandResource| self.config.rules.rules[resource.rule()].drain_timeout;
@@ -71,7 +71,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// The paused request has got a new flight, or is refused. `None` if the client has left meanwhile.
-    pub fn on_admitted_again(&mut self, outcome: Option<Result<C::Flight, RedisRefusal>>) {
+    pub(crate) fn on_admitted_again(&mut self, outcome: Option<Result<C::Flight, RedisRefusal>>) {
         match outcome {
             Some(Ok(flight)) => self.pending.replace_next_flight(flight),
             Some(Err(error)) => self.refuse_unsent(&error),

@@ -11,7 +11,7 @@ use crate::wire::resp::addresses::ReplyPiece;
 /// Inserts a `+OK` for each `FENCE` into the reply to `EXEC`, as that reply passes. Its state is updated from the
 /// replies, because the client's commands can be several transactions ahead.
 #[derive(Debug, Default)]
-pub struct ExecReplyEditor {
+pub(crate) struct ExecReplyEditor {
     /// The position of each `FENCE`: the number of the server's elements that precede its `+OK`.
     places: VecDeque<u64>,
     /// The commands that the server has queued.
@@ -34,13 +34,13 @@ enum ExecReplyStage {
 
 impl ExecReplyEditor {
     /// The gate has answered a `FENCE` with `QUEUED`.
-    pub fn record_fence(&mut self) {
+    pub(crate) fn record_fence(&mut self) {
         self.places.push_back(self.queued);
     }
 
     /// The server has queued a command. Some errors don't abort the transaction, such as the one for `WATCH`. Such
     /// a command has no element.
-    pub fn record_queued(&mut self) {
+    pub(crate) fn record_queued(&mut self) {
         self.queued += 1;
     }
 
@@ -66,7 +66,7 @@ impl ExecReplyEditor {
     }
 
     /// Like [`ExecReplyEditor::pass`], for a piece that may list servers. The client gets a rewritten value in its place.
-    pub fn pass_piece(&mut self, piece: ReplyPiece<'_>, give: &mut impl FnMut(ReplyPiece<'_>)) {
+    pub(crate) fn pass_piece(&mut self, piece: ReplyPiece<'_>, give: &mut impl FnMut(ReplyPiece<'_>)) {
         let value = match piece {
             ReplyPiece::Plain(bytes) => return self.pass(bytes, |bytes| give(ReplyPiece::Plain(bytes))),
             ReplyPiece::Listing(listing, value) => {

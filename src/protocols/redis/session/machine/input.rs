@@ -15,8 +15,8 @@ use crate::wire::resp::{CommandParser, CommandStatus, RespError, write_command};
 pub(crate) struct CommandInput {
     bytes: ByteBuf,
     parser: CommandParser,
-    pub progress: InputMode,
-    pub presence: ClientPresence,
+    pub(crate) progress: InputMode,
+    pub(crate) presence: ClientPresence,
     /// The next command can't be decided before more has come.
     needs_more: bool,
     /// A large command is tried again when this many bytes of it have come. Each try reads all its words.
@@ -24,9 +24,9 @@ pub(crate) struct CommandInput {
     /// The caller has taken a command out, and has not given it back yet.
     is_deciding: bool,
     /// The number of the next command. Commands that take the fast loop (`pipeline.rs`) are not counted.
-    pub number: u64,
+    pub(crate) number: u64,
     /// How many bytes have come in all.
-    pub received: u64,
+    pub(crate) received: u64,
     /// How often the next command, a blocking pop, was put back for a retry.
     pub(super) retries: u32,
 }
@@ -89,7 +89,7 @@ pub(super) enum CommandDisposition {
 }
 
 /// The words of a command.
-pub type ReceivedWords<'w> = SmallVec<&'w [u8], 8>;
+pub(crate) type ReceivedWords<'w> = SmallVec<&'w [u8], 8>;
 
 /// A command above this size is decided as soon as its keys have come, and then streamed.
 pub(crate) const STREAM_AT: usize = 64 * 1024;
@@ -103,13 +103,16 @@ const WORD_BYTES: usize = 2 * size_of::<&[u8]>();
 impl CommandInput {
     /// Whether the shell may read more.
     #[inline]
-    pub fn wants_bytes(&self) -> bool {
+    pub(crate) fn wants_bytes(&self) -> bool {
         (self.bytes.len() < STREAM_AT || self.needs_more) && !self.has_ended()
     }
 
     /// `read` adds bytes to the buffer, and returns their number. 0 means that the client has closed its side.
     #[inline]
-    pub fn fill<E>(&mut self, read: impl FnOnce(&mut ByteBuf) -> Result<usize, E>) -> Result<usize, E> {
+    pub(crate) fn fill<E>(
+        &mut self,
+        read: impl FnOnce(&mut ByteBuf) -> Result<usize, E>,
+    ) -> Result<usize, E> {
         let bytes = &mut self.bytes;
         bytes.take_spare();
         if bytes.len() >= STREAM_AT && bytes.end().spare_capacity_mut().len() < BUF_MIN {
@@ -129,12 +132,12 @@ impl CommandInput {
 
     /// Whether the last read has used all room, so that the socket may have more.
     #[inline]
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes.is_full()
     }
 
     #[inline]
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.presence != ClientPresence::Sending
     }
 
@@ -142,7 +145,7 @@ impl CommandInput {
     ///
     /// # Errors
     /// The bytes are not RESP.
-    pub fn next_command(&mut self) -> Result<Option<ReceivedCommand>, RespError> {
+    pub(crate) fn next_command(&mut self) -> Result<Option<ReceivedCommand>, RespError> {
         let len = loop {
             match self.parser.read(self.bytes.filled())? {
                 CommandStatus::Nothing(len) => self.bytes.consume(len),
@@ -198,7 +201,7 @@ impl CommandInput {
     ///
     /// # Errors
     /// The rest is not RESP. The server may have got a part of the command.
-    pub fn next_piece(&mut self) -> Result<(&[u8], bool), RespError> {
+    pub(crate) fn next_piece(&mut self) -> Result<(&[u8], bool), RespError> {
         let passed = self.parser.pass(self.bytes.filled())?;
         if passed.ends {
             self.progress = InputMode::Commands;
@@ -220,7 +223,7 @@ impl CommandInput {
     }
 
     /// The rest of the large command is discarded as it comes.
-    pub fn skip_rest(&mut self) {
+    pub(crate) fn skip_rest(&mut self) {
         debug_assert_eq!(self.progress, InputMode::Streaming);
         self.progress = InputMode::Skipping;
     }
@@ -229,7 +232,7 @@ impl CommandInput {
     ///
     /// # Errors
     /// The bytes are not RESP.
-    pub fn skip_commands(&mut self) -> Result<u64, RespError> {
+    pub(crate) fn skip_commands(&mut self) -> Result<u64, RespError> {
         let mut count = 0;
         while !self.bytes.is_empty() {
             let len = match self.progress {
@@ -257,33 +260,33 @@ impl CommandInput {
         Ok(count)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    pub fn is_deciding(&self) -> bool {
+    pub(crate) fn is_deciding(&self) -> bool {
         self.is_deciding
     }
 
     /// How much memory the commands need that were not taken yet.
     #[inline]
-    pub fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         self.bytes.len() + self.parser.known().map_or(0, |known| known.come * WORD_BYTES)
     }
 
-    pub fn shrink(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         self.bytes.shrink();
     }
 
     /// Whether all that has come was taken, and no rest of a command is to come.
     #[inline]
-    pub fn is_between_commands(&self) -> bool {
+    pub(crate) fn is_between_commands(&self) -> bool {
         self.bytes.is_empty() && self.progress == InputMode::Commands
     }
 
     /// Whether no command is under way. A command that has not come whole counts only if the server has got a
     /// part of it.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         let nothing = self.bytes.is_empty() || self.needs_more;
         nothing && !self.is_deciding && self.progress == InputMode::Commands
     }
@@ -295,11 +298,11 @@ impl CommandInput {
 
     /// The buffer and its parser, for the fast loop (`pipeline.rs`). It decides about commands without taking them out.
     #[inline]
-    pub fn in_place(&mut self) -> (&mut ByteBuf, &mut CommandParser) {
+    pub(crate) fn in_place(&mut self) -> (&mut ByteBuf, &mut CommandParser) {
         (&mut self.bytes, &mut self.parser)
     }
 
-    pub fn consume(&mut self, len: usize) {
+    pub(crate) fn consume(&mut self, len: usize) {
         self.bytes.consume(len);
         self.bytes.release_unless_grown();
     }
@@ -307,7 +310,7 @@ impl CommandInput {
 
 impl ReceivedCommand {
     /// The words that have come.
-    pub fn words(&self) -> ReceivedWords<'_> {
+    pub(crate) fn words(&self) -> ReceivedWords<'_> {
         self.parser.words(self.bytes.filled()).collect()
     }
 
@@ -322,7 +325,7 @@ impl ReceivedCommand {
     }
 
     /// The bytes that have come behind it.
-    pub fn following_bytes(&self) -> &[u8] {
+    pub(crate) fn following_bytes(&self) -> &[u8] {
         self.len.map_or(&[], |len| &self.bytes.filled()[len..])
     }
 
@@ -334,7 +337,7 @@ impl ReceivedCommand {
 
     /// Writes the command for the server. If it has not come whole, this writes nothing, because all its
     /// bytes are streamed later.
-    pub fn write(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
         match self.len {
             Some(_) if self.parser.is_line() => {
                 write_command(out, self.parser.words(self.bytes.filled()));
@@ -345,13 +348,13 @@ impl ReceivedCommand {
     }
 
     /// Whether deciding about it may have needed much memory.
-    pub fn is_large(&self) -> bool {
+    pub(crate) fn is_large(&self) -> bool {
         self.bytes.len() > STREAM_AT
     }
 }
 
 impl CommandExtent {
-    pub fn is_whole(self) -> bool {
+    pub(crate) fn is_whole(self) -> bool {
         matches!(self, CommandExtent::Whole { .. })
     }
 }

@@ -28,10 +28,10 @@ use crate::wire::resp::{CommandParser, CommandStatus};
 
 /// A command, or the `EXEC` of a transaction, whose tokens are going to be compared.
 pub(crate) struct UpcomingRequest {
-    pub number: u64,
-    pub request: AdmissionRequest,
+    pub(crate) number: u64,
+    pub(crate) request: AdmissionRequest,
     /// The holder, the lock and the login that the client has named, for the log.
-    pub stated: RawStatement,
+    pub(crate) stated: RawStatement,
 }
 
 /// Tracks the state that the connection will have after each of the commands that are not taken yet.
@@ -54,12 +54,12 @@ struct PresentedClaims(HashMap<Box<str>, (Claim, Option<u64>)>);
 
 impl<C: MachineContext> RedisMachine<'_, C> {
     /// Whether raises may be started ahead. Not while a request is unsent, because one of these raises could make it stale.
-    pub fn may_look_ahead(&self, waiting: &WaitingCommand<C::Flight>) -> bool {
+    pub(crate) fn may_look_ahead(&self, waiting: &WaitingCommand<C::Flight>) -> bool {
         !waiting.received.following_bytes().is_empty() && self.outbox.is_empty() && !self.is_ending
     }
 
     /// The first commands behind the waiting one for which `would_raise` is true, but at most `limit`.
-    pub fn look_ahead(
+    pub(crate) fn look_ahead(
         &mut self,
         waiting: &WaitingCommand<C::Flight>,
         limit: usize,

@@ -79,23 +79,23 @@ use crate::protocols::redis::classify::CommandEffect;
 
 /// A session under one configuration.
 pub(crate) struct RedisMachine<'a, C: MachineContext> {
-    pub context: C,
+    pub(crate) context: C,
     config: MachineConfig<'a>,
     /// The time of the latest event.
     now: Instant,
     /// The shell sets `reload` and `stop`.
-    pub reload: Option<PendingReload>,
-    pub stop: ShutdownStage,
+    pub(crate) reload: Option<PendingReload>,
+    pub(crate) stop: ShutdownStage,
 
     // The client's side.
-    pub input: CommandInput,
-    pub profile: ClientProfile,
-    pub used: UsedResources,
+    pub(crate) input: CommandInput,
+    pub(crate) profile: ClientProfile,
+    pub(crate) used: UsedResources,
 
     // The server's side.
-    pub server: ServerConnState,
-    pub outbox: CommandOutbox,
-    pub pending: PendingReplies<C::Flight>,
+    pub(crate) server: ServerConnState,
+    pub(crate) outbox: CommandOutbox,
+    pub(crate) pending: PendingReplies<C::Flight>,
     reader: ReplyReader,
 
     /// The buffer for the claims (each a resource with its token) of the command that is being decided.
@@ -127,22 +127,22 @@ pub(crate) struct SavedMachineState {
 /// The listener's settings, and who the client is.
 #[derive(Clone, Copy)]
 pub(crate) struct MachineConfig<'a> {
-    pub rules: &'a RedisRules,
-    pub sender: ClientIdentity<'a>,
+    pub(crate) rules: &'a RedisRules,
+    pub(crate) sender: ClientIdentity<'a>,
     /// The listener has `clients`.
-    pub checks_logins: bool,
+    pub(crate) checks_logins: bool,
     /// The gate logs in at the server for its clients.
-    pub has_credentials: bool,
+    pub(crate) has_credentials: bool,
     /// `upstream.proof`: after a lost reply, the gate kills the session at the server to prove that its writes are over.
-    pub has_proof: bool,
-    pub response_timeout: Duration,
+    pub(crate) has_proof: bool,
+    pub(crate) response_timeout: Duration,
 }
 
 /// A newer configuration, with which the connection goes on when its present commands are done.
 pub(crate) struct PendingReload {
-    pub rules: Arc<RedisRules>,
+    pub(crate) rules: Arc<RedisRules>,
     /// The new configuration lets this client in, and connects to the server in the same way.
-    pub keeps_session: bool,
+    pub(crate) keeps_session: bool,
 }
 
 /// How far the gate's graceful shutdown has come.
@@ -174,13 +174,13 @@ const RULES_CHANGED: &str = "a reload has brought stricter rules since this bega
 
 impl<'a> MachineConfig<'a> {
     /// Whether the gate may need the client's own login, to end old sessions.
-    pub fn keeps_logins(&self) -> bool {
+    pub(crate) fn keeps_logins(&self) -> bool {
         self.has_proof && !self.has_credentials
     }
 
     /// A command of this client, as the rules see it.
     #[inline]
-    pub fn rule_input(
+    pub(crate) fn rule_input(
         &self,
         name: &'a str,
         kind: CommandEffect,
@@ -197,7 +197,7 @@ impl<'a> MachineConfig<'a> {
 }
 
 impl<'a, C: MachineContext> RedisMachine<'a, C> {
-    pub fn new(context: C, config: MachineConfig<'a>, saved: SavedMachineState, now: Instant) -> Self {
+    pub(crate) fn new(context: C, config: MachineConfig<'a>, saved: SavedMachineState, now: Instant) -> Self {
         let mut machine = RedisMachine {
             context,
             config,
@@ -224,7 +224,7 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
     }
 
     /// The state with which the connection goes on after [`RedisSessionEnd::Replaced`].
-    pub fn save(self) -> SavedMachineState {
+    pub(crate) fn save(self) -> SavedMachineState {
         SavedMachineState {
             input: self.input,
             profile: self.profile,
@@ -236,7 +236,7 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
     }
 
     /// Takes no more commands. The client still gets the replies that wait for it.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.is_ending = true;
     }
 
@@ -247,23 +247,23 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
     }
 
     #[inline]
-    pub fn is_ending(&self) -> bool {
+    pub(crate) fn is_ending(&self) -> bool {
         self.is_ending
     }
 
     /// Whether the connection can end as soon as the client has got its replies.
-    pub fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.pending.is_empty() && (self.is_ending || self.input.has_ended() && self.input.is_idle())
     }
 
     /// Whether no command and no reply is under way.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.pending.is_empty() && self.input.is_idle() && self.reader.is_between_replies()
     }
 
     /// Whether no byte waits in the machine, and only plain replies are to come. That is nearly always so.
     #[inline]
-    pub fn is_steady(&self) -> bool {
+    pub(crate) fn is_steady(&self) -> bool {
         self.input.is_steady()
             && self.server.conn_kind == ServerConnKind::Open
             && self.expects_plain_replies()
@@ -273,13 +273,13 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
     }
 
     /// Whether the client awaits no replies, and only receives pushed messages, as a subscriber does.
-    pub fn only_listens(&self) -> bool {
+    pub(crate) fn only_listens(&self) -> bool {
         self.pending.is_empty() && self.server.may_send_pushes()
     }
 
     /// How much memory the commands need that are not decided yet.
     #[inline]
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         let transaction = self.profile.transaction.as_ref();
         self.input.held() + transaction.map_or(0, |open| open.held)
     }
@@ -289,7 +289,7 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
     /// After a reload, the commands under way are finished under the earlier rules, and new ones wait for that. A
     /// transaction is finished too, and so is a command of which only a part has come.
     #[inline]
-    pub fn waits_for_new_rules(&self) -> bool {
+    pub(crate) fn waits_for_new_rules(&self) -> bool {
         self.next_config().is_some()
             && self.profile.transaction.is_none()
             && self.input.progress != InputMode::Streaming
@@ -298,7 +298,7 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
     /// A reload has brought settings under which this connection can't go on. Fenced writes that the server has got are
     /// answered first, because they would otherwise be in doubt.
     #[cold]
-    pub fn on_outdated(&mut self) -> Result<(), RedisSessionEnd> {
+    pub(crate) fn on_outdated(&mut self) -> Result<(), RedisSessionEnd> {
         if !std::mem::replace(&mut self.is_ending, true) {
             self.log(SessionNotice::Outdated);
         }

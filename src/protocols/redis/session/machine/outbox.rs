@@ -13,7 +13,7 @@ use crate::base::ByteBuf;
 
 #[derive(Debug, Default)]
 pub(crate) struct CommandOutbox {
-    pub bytes: ByteBuf,
+    pub(crate) bytes: ByteBuf,
     /// The requests behind `bytes`, which may not be sent yet. `transaction.rs` decides when they go.
     held: Option<HeldTransaction>,
     /// The number of bytes that the socket has taken.
@@ -23,9 +23,9 @@ pub(crate) struct CommandOutbox {
     /// No request can be queued any more.
     has_ended: bool,
     /// Nothing is sent, because the next request has to be admitted again.
-    pub is_paused: bool,
+    pub(crate) is_paused: bool,
     /// Since when the socket has taken none of the bytes that wait.
-    pub stalled_since: Option<Instant>,
+    pub(crate) stalled_since: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ const BYTES_MAX: usize = 128 * 1024;
 impl CommandOutbox {
     /// Adds a request. Returns its range of offsets.
     #[inline]
-    pub fn queue(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<u64> {
+    pub(crate) fn queue(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<u64> {
         let begins = self.end();
         match &mut self.held {
             _ if self.has_ended => {}
@@ -59,7 +59,7 @@ impl CommandOutbox {
 
     /// Adds the first `len` bytes of `input`, and takes them from there.
     #[inline]
-    pub fn queue_from(&mut self, input: &mut ByteBuf, len: usize) {
+    pub(crate) fn queue_from(&mut self, input: &mut ByteBuf, len: usize) {
         if len == input.len() && self.bytes.is_empty() && !self.has_ended && !self.is_holding() {
             std::mem::swap(&mut self.bytes, input);
         } else {
@@ -70,7 +70,7 @@ impl CommandOutbox {
     }
 
     /// Puts a request in front of all waiting ones, which must be wholly unsent. Returns its range of offsets.
-    pub fn put_first(&mut self, request: &[u8]) -> Range<u64> {
+    pub(crate) fn put_first(&mut self, request: &[u8]) -> Range<u64> {
         let all = [request, self.bytes.filled()].concat();
         self.bytes.clear();
         self.writer().extend_from_slice(&all);
@@ -78,7 +78,7 @@ impl CommandOutbox {
     }
 
     /// Removes the request at the front, or the part of it that has come.
-    pub fn take_back(&mut self, range: Range<u64>) {
+    pub(crate) fn take_back(&mut self, range: Range<u64>) {
         debug_assert_eq!(range.start, self.sent, "it stands at the front");
         let len = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
         self.bytes.consume(len.min(self.bytes.len()));
@@ -89,42 +89,42 @@ impl CommandOutbox {
 
     /// The requests that wait are sent, and no more can be queued. Replies are still read, and then the
     /// connection is reset.
-    pub fn end_requests(&mut self) {
+    pub(crate) fn end_requests(&mut self) {
         self.has_ended = true;
     }
 
     /// Like [`CommandOutbox::end_requests`], but the requests that wait are discarded.
-    pub fn drop_requests(&mut self) {
+    pub(crate) fn drop_requests(&mut self) {
         self.end_requests();
         self.bytes.clear();
         self.held = None;
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
     /// Whether no bytes wait, apart from those of a held transaction.
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
     /// Whether bytes may be sent now.
     #[inline]
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         !self.bytes.is_empty() && !self.is_paused
     }
 
     /// The offset behind the last request.
     #[inline]
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.sent + self.unsent_len() as u64
     }
 
     /// How many more bytes may wait.
     #[inline]
-    pub fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         BYTES_MAX.saturating_sub(self.unsent_len())
     }
 
@@ -136,19 +136,25 @@ impl CommandOutbox {
     // ---- the socket
 
     #[inline]
-    pub fn sent(&self) -> u64 {
+    pub(crate) fn sent(&self) -> u64 {
         self.sent
     }
 
     /// Sets the first offset of a new connection, on which the shell has already sent `sent` bytes of its own.
-    pub fn begin_at(&mut self, sent: u64) {
+    pub(crate) fn begin_at(&mut self, sent: u64) {
         debug_assert_eq!(self.end(), 0, "no request is queued without a connection");
         self.sent = sent;
     }
 
     #[inline]
     /// Records a write to the socket, which has taken `sent` bytes in all. `has_moved`: this write was not blocked.
-    pub fn record_write(&mut self, sent: u64, has_partial_tls_record: bool, has_moved: bool, now: Instant) {
+    pub(crate) fn record_write(
+        &mut self,
+        sent: u64,
+        has_partial_tls_record: bool,
+        has_moved: bool,
+        now: Instant,
+    ) {
         self.sent = sent;
         self.has_partial_tls_record = has_partial_tls_record;
         self.stalled_since = match self.stalled_since {
@@ -160,20 +166,20 @@ impl CommandOutbox {
     }
 
     /// Ends a pause.
-    pub fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         self.is_paused = false;
         self.stalled_since = None;
     }
 
     /// Whether the server has got a part of the request that begins here, or will get it.
-    pub fn has_sent_part_of(&self, begins: u64) -> bool {
+    pub(crate) fn has_sent_part_of(&self, begins: u64) -> bool {
         begins < self.sent || self.has_partial_tls_record
     }
 
     // ---- a transaction that is held back
 
     /// Adds a `MULTI`, and holds it and all later requests back. Returns its range of offsets.
-    pub fn hold(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<u64> {
+    pub(crate) fn hold(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<u64> {
         debug_assert!(!self.is_holding(), "only one transaction is held");
         let begins = self.end();
         let mut held = HeldTransaction::default();
@@ -185,12 +191,12 @@ impl CommandOutbox {
     }
 
     #[inline]
-    pub fn is_holding(&self) -> bool {
+    pub(crate) fn is_holding(&self) -> bool {
         self.held.is_some()
     }
 
     /// Whether the held requests follow the `MULTI` that ends at this offset.
-    pub fn holds_behind(&self, ends: u64) -> bool {
+    pub(crate) fn holds_behind(&self, ends: u64) -> bool {
         let follows =
             |held: &HeldTransaction| held.multi_len == 0 && ends + held.bytes.len() as u64 == self.end();
         self.held.as_ref().is_some_and(follows)
@@ -198,7 +204,7 @@ impl CommandOutbox {
 
     /// Lets only the `MULTI` go.
     #[inline]
-    pub fn release_multi(&mut self) {
+    pub(crate) fn release_multi(&mut self) {
         if let Some(mut held) = self.held.take_if(|held| held.multi_len > 0) {
             let len = std::mem::take(&mut held.multi_len);
             self.writer().extend_from_slice(&held.bytes.filled()[..len]);
@@ -208,7 +214,7 @@ impl CommandOutbox {
     }
 
     /// Lets all requests go.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         if let Some(mut held) = self.held.take() {
             if !held.bytes.is_empty() {
                 self.writer().extend_from_slice(held.bytes.filled());

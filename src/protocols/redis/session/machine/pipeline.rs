@@ -76,7 +76,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// Queues the next usual commands. If there is none, returns false and changes nothing.
     /// [`RedisMachine::may_take`] must be true.
     #[inline(never)]
-    pub fn take_usual_commands(&mut self) -> bool {
+    pub(crate) fn take_usual_commands(&mut self) -> bool {
         let Some(table) = self.server.table.as_deref().filter(|_| self.allows_fast_loop()) else {
             return false;
         };

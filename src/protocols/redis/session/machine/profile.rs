@@ -12,14 +12,14 @@ use crate::protocols::redis::credentials::CheckedRedisLogin;
 pub(crate) struct ClientProfile {
     pub(super) login: ClientLoginState,
     /// The tokens that the connection presents.
-    pub identity: ConnectionTokens,
+    pub(crate) identity: ConnectionTokens,
     /// The client has presented a token at some time. So it may use the connections reserved for fenced writes.
-    pub is_holder: bool,
+    pub(crate) is_holder: bool,
     /// The client has sent `FENCE REPORT ON`, and all its writes since have had a fence.
     pub(super) wants_fencing_reports: bool,
     /// The client has sent `FENCE REPORT OUTAGES`.
     pub(super) wants_outage_reports: bool,
-    pub transaction: Option<MultiTransaction>,
+    pub(crate) transaction: Option<MultiTransaction>,
     pub(super) replies: ReplyMode,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct MultiTransaction {
     pub(super) may_block: bool,
     pub(super) is_timed: bool,
     /// The session has registered the transaction, so that a graceful shutdown waits for it.
-    pub is_tracked: bool,
+    pub(crate) is_tracked: bool,
     has_commands: bool,
     /// How many `FENCE` commands it has.
     fences: usize,
@@ -83,7 +83,7 @@ const CLAIM_BYTES: usize = 128;
 
 impl ClientProfile {
     /// `RESET`.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = ClientProfile {
             is_holder: self.is_holder,
             login: match self.login {
@@ -95,12 +95,12 @@ impl ClientProfile {
     }
 
     /// The holder, the lock and the login that the client has named, for the log.
-    pub fn stated(&self) -> RawStatement {
+    pub(crate) fn stated(&self) -> RawStatement {
         self.stated_with(&self.identity)
     }
 
     /// Like [`ClientProfile::stated`], with the tokens that the client will have later.
-    pub fn stated_with(&self, identity: &ConnectionTokens) -> RawStatement {
+    pub(crate) fn stated_with(&self, identity: &ConnectionTokens) -> RawStatement {
         let mut stated = RawStatement::of(identity.holder(), identity.lock());
         if let ClientLoginState::Accepted(login) = &self.login {
             stated.set_login(&login.client.name);
@@ -109,24 +109,24 @@ impl ClientProfile {
     }
 
     #[inline]
-    pub fn is_reader(&self) -> bool {
+    pub(crate) fn is_reader(&self) -> bool {
         matches!(&self.login, ClientLoginState::Accepted(login) if login.client.is_read_only)
     }
 
     /// Whether the connection has yet to log in at the gate.
     #[inline]
-    pub fn needs_login(&self) -> bool {
+    pub(crate) fn needs_login(&self) -> bool {
         matches!(self.login, ClientLoginState::Missing)
     }
 
     /// Whether the client needs an error reply, and not a closed connection, in an outage. Fencegate's client libraries
     /// send `FENCE ENFORCED`, and only a refusal tells them that the transaction has not run.
-    pub fn needs_error_reply(&self) -> bool {
+    pub(crate) fn needs_error_reply(&self) -> bool {
         self.transaction.as_ref().is_some_and(|open| open.needs_enforcing)
     }
 
     /// `CLIENT REPLY SKIP`.
-    pub fn skip_next_reply(&mut self) {
+    pub(crate) fn skip_next_reply(&mut self) {
         if self.replies == ReplyMode::On {
             self.replies = ReplyMode::SkipNext;
         }
@@ -134,7 +134,7 @@ impl ClientProfile {
 
     /// Whether the client wants no reply to the next command, whose reply is of this kind. As with Redis, it
     /// always gets confirmations of subscriptions, and `RESET` turns replies on before its own reply.
-    pub fn mutes(&mut self, kind: &ReplyKind) -> bool {
+    pub(crate) fn mutes(&mut self, kind: &ReplyKind) -> bool {
         match self.replies {
             ReplyMode::On => false,
             ReplyMode::SkipNext => {
@@ -146,35 +146,35 @@ impl ClientProfile {
     }
 
     /// A command was refused. If there is a transaction, it must not be executed.
-    pub fn abort_transaction(&mut self) {
+    pub(crate) fn abort_transaction(&mut self) {
         if let Some(transaction) = &mut self.transaction {
             transaction.abort();
         }
     }
 
     /// The transaction is over, and a token that was presented only for it counts no more.
-    pub fn end_transaction(&mut self) {
+    pub(crate) fn end_transaction(&mut self) {
         self.transaction = None;
         self.identity.end_transaction();
     }
 }
 
 impl MultiTransaction {
-    pub fn abort(&mut self) {
+    pub(crate) fn abort(&mut self) {
         if matches!(self.stage, MultiStage::Open) {
             self.stage = MultiStage::Aborted;
         }
     }
 
     /// The gate has answered a command with this error.
-    pub fn refuse(&mut self, error: &[u8]) {
+    pub(crate) fn refuse(&mut self, error: &[u8]) {
         if !matches!(self.stage, MultiStage::Refused(_)) {
             self.stage = MultiStage::Refused(error.into());
         }
     }
 
     /// The reply to `EXEC`, if the transaction is aborted.
-    pub fn abort_error(&self) -> Option<Vec<u8>> {
+    pub(crate) fn abort_error(&self) -> Option<Vec<u8>> {
         match &self.stage {
             MultiStage::Open => None,
             MultiStage::Aborted => Some(MultiTransaction::aborted_by(b"")),
@@ -183,7 +183,7 @@ impl MultiTransaction {
     }
 
     /// The reply to an `EXEC` after this refusal. Some clients show only this error, so it includes the reason.
-    pub fn aborted_by(refusal: &[u8]) -> Vec<u8> {
+    pub(crate) fn aborted_by(refusal: &[u8]) -> Vec<u8> {
         let start = &b"-EXECABORT Transaction discarded because of previous errors."[..];
         match refusal {
             [b'-', line @ ..] => [start, b" ", line].concat(),
@@ -192,18 +192,18 @@ impl MultiTransaction {
     }
 
     /// A command goes to the server, which queues it.
-    pub fn record_command(&mut self) {
+    pub(crate) fn record_command(&mut self) {
         self.has_commands = true;
     }
 
     /// Counts a `FENCE`. False if there are too many.
-    pub fn count_fence(&mut self) -> bool {
+    pub(crate) fn count_fence(&mut self) -> bool {
         self.fences += 1;
         self.fences <= FENCES_MAX
     }
 
     /// The position in the transaction of a `FENCE` that comes now.
-    pub fn fence_position(&self) -> FencePosition {
+    pub(crate) fn fence_position(&self) -> FencePosition {
         if self.has_commands {
             FencePosition::Later
         } else {
@@ -215,7 +215,7 @@ impl MultiTransaction {
     ///
     /// # Errors
     /// The transaction has become too large, so the command must be refused.
-    pub fn add(&mut self, claims: &RequestClaims, write: bool) -> Result<(), RuleObjection> {
+    pub(crate) fn add(&mut self, claims: &RequestClaims, write: bool) -> Result<(), RuleObjection> {
         self.write |= write && claims.enforced().next().is_some();
         let known = self.claims.all().len();
         let added = self.claims.absorb(claims);

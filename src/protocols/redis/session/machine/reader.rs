@@ -16,9 +16,9 @@ pub(super) struct ReplyReader {
     /// The recipient of the reply that is being read.
     recipient: Option<ReplyRecipient>,
     /// For the transaction whose replies come now.
-    pub exec_editor: ExecReplyEditor,
+    pub(crate) exec_editor: ExecReplyEditor,
     /// The replies to [`ReplyKind::OwnQuery`] that were not taken yet.
-    pub query_replies: Vec<Vec<u8>>,
+    pub(crate) query_replies: Vec<Vec<u8>>,
 }
 
 /// Where bytes from the server go.
@@ -48,7 +48,7 @@ pub(super) enum ReplyProgress {
 }
 
 /// The error of `CLIENT UNBLOCK`.
-pub const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
+pub(crate) const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 
 /// The gate keeps this much of a reply to its own query. A longer reply is truncated, and can't be parsed then.
 const QUERY_REPLY_BYTES_MAX: usize = 64 * 1024;
@@ -58,7 +58,7 @@ impl ReplyReader {
     ///
     /// # Errors
     /// The bytes are not RESP, or not a reply to anything. The connection can't be used any more.
-    pub fn next_reply<F>(
+    pub(crate) fn next_reply<F>(
         &mut self,
         inbox: &mut ByteBuf,
         server: &ServerConnState,
@@ -119,7 +119,7 @@ impl ReplyReader {
 
     /// Whether no reply has been read in part.
     #[inline]
-    pub fn is_between_replies(&self) -> bool {
+    pub(crate) fn is_between_replies(&self) -> bool {
         self.recipient.is_none()
     }
 }

@@ -142,7 +142,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// Answers the next command.
-    pub fn answer(&mut self, own_reply: Vec<u8>) {
+    pub(crate) fn answer(&mut self, own_reply: Vec<u8>) {
         if !self.has_missing_reply {
             let muted = self.profile.mutes(&ReplyKind::Plain);
             self.pending.push_own(own_reply, muted);
@@ -155,7 +155,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// Refuses the next command. That aborts a transaction.
-    pub fn refuse(&mut self, error: &RedisRefusal) {
+    pub(crate) fn refuse(&mut self, error: &RedisRefusal) {
         let Some(own_reply) = self.error_for(error) else {
             return;
         };
@@ -173,7 +173,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// Reports a refusal, and gives the error for the client. `None` in an outage: then the connection ends
     /// after the earlier replies, and the caller must send neither this command nor a later one.
-    pub fn error_for(&mut self, error: &RedisRefusal) -> Option<Vec<u8>> {
+    pub(crate) fn error_for(&mut self, error: &RedisRefusal) -> Option<Vec<u8>> {
         self.context.report(MachineEvent::Refused {
             error,
             profile: &self.profile,
@@ -217,7 +217,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// The error for the outage that ends the connection, if the client has asked for it with `FENCE REPORT OUTAGES`.
     /// It is given only if none of the client's unanswered commands has reached the server.
-    pub fn outage_to_push(&self) -> Option<&[u8]> {
+    pub(crate) fn outage_to_push(&self) -> Option<&[u8]> {
         let is_complete = self.pending.is_empty() && self.reader.is_between_replies();
         let outage = self.outage.as_deref();
         outage.filter(|_| is_complete && self.profile.wants_outage_reports)

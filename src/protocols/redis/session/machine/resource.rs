@@ -13,11 +13,11 @@ use crate::protocols::redis::error_reply::RedisRefusal;
 
 /// The resources of one command, in the order of their token checks. There is nearly always one, which needs
 /// no allocation.
-pub type CommandResources = SmallVec<CommandResource, 1>;
+pub(crate) type CommandResources = SmallVec<CommandResource, 1>;
 
 /// An owned copy of a [`MergedClaim`]. The original is valid only until the next command is judged.
 #[derive(Clone, Debug)]
-pub struct CommandResource {
+pub(crate) struct CommandResource {
     name: InlineName,
     token: Option<Token>,
     max_step: Option<u64>,
@@ -25,9 +25,9 @@ pub struct CommandResource {
     missing: MissingTokenPolicy,
     format: TokenFormat,
     /// The command may change the resource.
-    pub write: bool,
+    pub(crate) write: bool,
     /// The command reads the resource, and names the lock that guards it.
-    pub is_own_read: bool,
+    pub(crate) is_own_read: bool,
 }
 
 /// A name in UTF-8. Most names are short enough to need no allocation.
@@ -35,7 +35,7 @@ type InlineName = SmallVec<u8, 48>;
 
 impl CommandResource {
     #[inline]
-    pub fn of(claim: &MergedClaim<'_>) -> CommandResource {
+    pub(crate) fn of(claim: &MergedClaim<'_>) -> CommandResource {
         CommandResource::named(InlineName::from(claim.resource.as_bytes()), claim)
     }
 
@@ -62,7 +62,7 @@ impl CommandResource {
     }
 
     /// Copies of all claims whose tokens are compared with the marks (each resource's highest token).
-    pub fn all_of(claims: &RequestClaims) -> CommandResources {
+    pub(crate) fn all_of(claims: &RequestClaims) -> CommandResources {
         claims
             .enforced()
             .map(|claim| CommandResource::of(&claim))
@@ -70,20 +70,20 @@ impl CommandResource {
     }
 
     /// The index of its rule.
-    pub fn rule(&self) -> usize {
+    pub(crate) fn rule(&self) -> usize {
         self.rule as usize
     }
 
-    pub fn access(&self) -> ResourceAccess {
+    pub(crate) fn access(&self) -> ResourceAccess {
         ResourceAccess::of(self.write, self.is_own_read)
     }
 
-    pub fn has_token(&self) -> bool {
+    pub(crate) fn has_token(&self) -> bool {
         self.token.is_some()
     }
 
     /// `None` without a token.
-    pub fn held_token(&self) -> Option<HeldToken<'_>> {
+    pub(crate) fn held_token(&self) -> Option<HeldToken<'_>> {
         Some(HeldToken {
             resource: Some(self.as_claim().name),
             token: self.token?,
@@ -92,19 +92,19 @@ impl CommandResource {
     }
 
     /// Whether its rule lets the command pass whatever the mark is.
-    pub fn needs_no_token(&self) -> bool {
+    pub(crate) fn needs_no_token(&self) -> bool {
         self.token.is_none() && self.missing == MissingTokenPolicy::Pass
     }
 
     /// The claim that is compared with the resource's mark.
-    pub fn as_claim(&self) -> FenceClaim<'_> {
+    pub(crate) fn as_claim(&self) -> FenceClaim<'_> {
         let name = std::str::from_utf8(&self.name).expect("it was copied from a str");
         FenceClaim::new(name, self.token, self.missing, self.format, self.max_step)
     }
 
     /// Whether `claim` names the same resource, with the same token and the same `missing`.
     #[inline]
-    pub fn is(&self, claim: &MergedClaim<'_>) -> bool {
+    pub(crate) fn is(&self, claim: &MergedClaim<'_>) -> bool {
         // Most names differ at their ends, so comparing these first is fast.
         let name = &self.name[..];
         let claimed = claim.resource.as_bytes();
@@ -116,12 +116,12 @@ impl CommandResource {
 }
 
 /// The claims that are compared with the marks of these resources.
-pub fn claims_of(resources: &[CommandResource]) -> ResourceClaims<'_> {
+pub(crate) fn claims_of(resources: &[CommandResource]) -> ResourceClaims<'_> {
     resources.iter().map(CommandResource::as_claim).collect()
 }
 
 /// The error for a command that was compared for these resources.
-pub fn error_reply(refusal: Refusal, resources: &[CommandResource]) -> RedisRefusal {
+pub(crate) fn error_reply(refusal: Refusal, resources: &[CommandResource]) -> RedisRefusal {
     let resource = refusal.index.and_then(|index| resources.get(index));
     RedisRefusal {
         write: resource.is_some_and(|resource| resource.write),
@@ -130,7 +130,7 @@ pub fn error_reply(refusal: Refusal, resources: &[CommandResource]) -> RedisRefu
 }
 
 /// The error for a command to which the rules object.
-pub fn refusal_for_objection(
+pub(crate) fn refusal_for_objection(
     objection: RuleObjection,
     claims: &RequestClaims,
     command: &str,

@@ -121,7 +121,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    pub fn refuse_without_login(&mut self) -> NotSent {
+    pub(crate) fn refuse_without_login(&mut self) -> NotSent {
         self.log(SessionNotice::CommandWithoutLogin);
         NotSent::Error("NOAUTH Authentication required.".into())
     }

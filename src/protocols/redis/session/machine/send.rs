@@ -112,7 +112,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// Sends a command of the gate's own.
-    pub fn send_own(&mut self, kind: ReplyKind, words: &[&[u8]]) {
+    pub(crate) fn send_own(&mut self, kind: ReplyKind, words: &[&[u8]]) {
         self.queue(kind, |out| write_command(out, words.iter().copied()));
     }
 
@@ -195,7 +195,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// Drops the command of which only a part has come. No other can follow, because the server may be waiting for the rest.
-    pub fn abandon_streaming(&mut self) {
+    pub(crate) fn abandon_streaming(&mut self) {
         self.outbox.end_requests();
         self.pending.drop_incomplete_last();
     }
@@ -205,7 +205,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// The requests that were not sent whole, and their bytes. The socket has taken `total` bytes so far.
     /// [`RedisMachine::on_sent`] has to follow.
     #[inline]
-    pub fn unsent(
+    pub(crate) fn unsent(
         &mut self,
         total: u64,
     ) -> (impl Iterator<Item = (&mut C::Flight, Range<u64>)>, &mut ByteBuf) {
@@ -219,7 +219,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// The socket has taken `total` bytes in all. `is_sealed`: it has also taken a part of a TLS record.
     #[inline]
-    pub fn on_sent(&mut self, result: SendOutcome, total: u64, is_sealed: bool, now: Instant) {
+    pub(crate) fn on_sent(&mut self, result: SendOutcome, total: u64, is_sealed: bool, now: Instant) {
         #[cfg(test)]
         let is_sealed = is_sealed && !super::Mistake::IgnoresSealedRecord.is_made();
         self.now = now;

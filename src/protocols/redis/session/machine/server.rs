@@ -14,19 +14,19 @@ use crate::protocols::redis::command::SubscriptionKind;
 #[derive(Debug, Default)]
 pub(crate) struct ServerConnState {
     // The shell sets these.
-    pub conn_kind: ServerConnKind,
+    pub(crate) conn_kind: ServerConnKind,
     /// The server's command table. It was read after this connection was opened.
-    pub table: Option<Arc<CommandTable>>,
-    pub record: RecordStage,
+    pub(crate) table: Option<Arc<CommandTable>>,
+    pub(crate) record: RecordStage,
     /// The end of this connection at the server would prove that none of its writes can take effect later.
-    pub is_provable: bool,
+    pub(crate) is_provable: bool,
     /// The gate's own user may end this connection at the server.
-    pub is_killable: bool,
+    pub(crate) is_killable: bool,
 
-    pub auth: ServerAuthState,
+    pub(crate) auth: ServerAuthState,
     /// The client's login, if the gate keeps it so that it can kill old sessions as this user.
-    pub login: Option<Arc<RedisUser>>,
-    pub client_id: ClientIdState,
+    pub(crate) login: Option<Arc<RedisUser>>,
+    pub(crate) client_id: ClientIdState,
     pub(super) mode: ServerConnMode,
     /// The client has chosen version 3 of the protocol.
     pub(super) is_resp3: bool,
@@ -40,7 +40,7 @@ pub(crate) struct ServerConnState {
     /// When the gate last went on reading replies, after it had waited for the client.
     pub(super) resumed_at: Option<Instant>,
     /// Until this time, a write may still take effect although it has its reply, because a module may go on with it.
-    pub runs_until: Option<Instant>,
+    pub(crate) runs_until: Option<Instant>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -116,16 +116,16 @@ impl ServerConnState {
     }
 
     /// Whether bytes may come that are no replies.
-    pub fn may_send_pushes(&self) -> bool {
+    pub(crate) fn may_send_pushes(&self) -> bool {
         self.mode != ServerConnMode::Commands
     }
 
-    pub fn is_monitor(&self) -> bool {
+    pub(crate) fn is_monitor(&self) -> bool {
         self.mode == ServerConnMode::Monitor
     }
 
     /// Whether the server only takes commands about subscriptions, as from a subscriber of RESP2.
-    pub fn only_subscribes(&self) -> bool {
+    pub(crate) fn only_subscribes(&self) -> bool {
         matches!(self.mode, ServerConnMode::Subscribed(_)) && !self.is_resp3
     }
 

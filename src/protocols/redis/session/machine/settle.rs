@@ -21,14 +21,14 @@ use crate::wire::resp::addresses::ReplyPiece;
 impl<C: MachineContext> RedisMachine<'_, C> {
     /// Bytes have come from the server.
     #[inline]
-    pub fn on_read(&mut self, now: Instant) {
+    pub(crate) fn on_read(&mut self, now: Instant) {
         self.now = now;
         self.server.response_timer_start = Some(now);
     }
 
     /// The server's connection has ended. If no reply is to come, the client's connection is closed gracefully.
     #[cold]
-    pub fn on_server_closed(&mut self) -> Result<(), RedisSessionEnd> {
+    pub(crate) fn on_server_closed(&mut self) -> Result<(), RedisSessionEnd> {
         if self.pending.awaits_server() || !self.reader.is_between_replies() {
             return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
         }
@@ -40,7 +40,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// Takes the replies from the front of `inbox`. Returns whether there were any.
     #[inline]
-    pub fn take_replies(
+    pub(crate) fn take_replies(
         &mut self,
         inbox: &mut ByteBuf,
         give: &mut impl FnMut(ReplyPiece<'_>),
@@ -55,7 +55,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// Gives the client the gate's own replies, if it is their turn. A reply of the server that has begun is finished first.
     #[inline(always)]
-    pub fn give_own_replies(&mut self, give: &mut impl FnMut(ReplyPiece<'_>)) -> bool {
+    pub(crate) fn give_own_replies(&mut self, give: &mut impl FnMut(ReplyPiece<'_>)) -> bool {
         let is_due = self.pending.begins_with_own() && self.reader.is_between_replies();
         while is_due && let Some((own_reply, is_wanted)) = self.pending.pop_own_reply() {
             if own_reply == QUEUED {
@@ -286,7 +286,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// The server's replies to the gate's own queries ([`ReplyKind::OwnQuery`]).
-    pub fn take_query_replies(&mut self) -> Vec<Vec<u8>> {
+    pub(crate) fn take_query_replies(&mut self) -> Vec<Vec<u8>> {
         std::mem::take(&mut self.reader.query_replies)
     }
 
@@ -316,14 +316,14 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// The client takes replies again. The gate has not read from the server meanwhile, so `response_timeout` restarts.
-    pub fn on_client_resumed(&mut self, now: Instant) {
+    pub(crate) fn on_client_resumed(&mut self, now: Instant) {
         self.on_read(now);
         self.server.resumed_at = Some(now);
     }
 
     /// Until when the server has to send or to take something.
     #[inline]
-    pub fn reply_deadline(&self, takes_replies: bool) -> Option<Instant> {
+    pub(crate) fn reply_deadline(&self, takes_replies: bool) -> Option<Instant> {
         let first = self.pending.first()?;
         let since = match (first.sent, &first.kind) {
             (None, _) if self.outbox.is_ready() => self.outbox.stalled_since?,
@@ -340,7 +340,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// `response_timeout` is over, and the server may still work on the first command.
-    pub fn on_timeout(&mut self, now: Instant) {
+    pub(crate) fn on_timeout(&mut self, now: Instant) {
         let first = self.pending.first();
         let write = first.filter(|first| first.is_fenced_write() && !first.kind.is_blocking());
         if let Some(sent) = write.and_then(|write| write.sent)

@@ -26,7 +26,7 @@ pub(crate) enum InputProgress<F> {
 
 impl<C: MachineContext> RedisMachine<'_, C> {
     /// Takes what the client has sent, as far as possible. `takes_replies`: there is room for the client's replies.
-    pub fn take_commands(
+    pub(crate) fn take_commands(
         &mut self,
         takes_replies: bool,
         now: Instant,
@@ -60,7 +60,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// Goes on with a command that has waited.
-    pub fn resume(
+    pub(crate) fn resume(
         &mut self,
         waiting: WaitingCommand<C::Flight>,
         result: Result<NeedResult<C::Flight>, NotSent>,
@@ -159,7 +159,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// Whether another command may be taken, or more of the present one.
     #[inline]
-    pub fn may_take(&self, takes_replies: bool) -> bool {
+    pub(crate) fn may_take(&self, takes_replies: bool) -> bool {
         // The rest of a command does not have to wait for earlier replies.
         let is_free = self.input.progress != InputMode::Commands || !self.awaits_barrier();
         !self.input.is_empty() && is_free && self.has_room(takes_replies) && !self.waits_for_new_rules()
@@ -185,7 +185,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// Whether a large command goes on although the client has not read earlier replies. If the command waited, it
     /// would keep its memory, and its rest would also fill the buffer for unread input (`shell/memory/backlog.rs`).
     #[cold]
-    pub fn takes_large_command(&self) -> bool {
+    pub(crate) fn takes_large_command(&self) -> bool {
         let needs_replies = self.pending.is_full() || self.awaits_barrier() || self.waits_for_new_rules();
         self.input.held() > OWN_BYTES && !needs_replies
     }

@@ -5,7 +5,7 @@ use crate::protocols::redis::command::SubscriptionKind;
 
 /// The subscriptions of a connection, as the server has confirmed them.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct SubscriptionCounts {
+pub(crate) struct SubscriptionCounts {
     channels: i64,
     patterns: i64,
     shards: i64,
@@ -13,13 +13,13 @@ pub struct SubscriptionCounts {
 
 impl SubscriptionCounts {
     /// Whether there are any, so that messages may come.
-    pub fn is_any(&self) -> bool {
+    pub(crate) fn is_any(&self) -> bool {
         *self != SubscriptionCounts::default()
     }
 
     /// Notes a confirmation. `count` is the number in it: of channels and patterns together, or of shard
     /// channels.
-    pub fn record(&mut self, kind: SubscriptionKind, count: i64) {
+    pub(crate) fn record(&mut self, kind: SubscriptionKind, count: i64) {
         let grown = count.saturating_sub(self.channels + self.patterns);
         match kind {
             SubscriptionKind::Subscribe | SubscriptionKind::Unsubscribe => self.channels += grown,
@@ -32,7 +32,7 @@ impl SubscriptionCounts {
 
     /// How many confirmations a command with so many names gets: one for each name. Without names it is one
     /// for each subscription, and at least one. `None` if the number can't be known.
-    pub fn confirmations(&self, kind: SubscriptionKind, names: usize) -> Option<u64> {
+    pub(crate) fn confirmations(&self, kind: SubscriptionKind, names: usize) -> Option<u64> {
         let all = match kind {
             SubscriptionKind::Unsubscribe => self.channels,
             SubscriptionKind::PatternUnsubscribe => self.patterns,

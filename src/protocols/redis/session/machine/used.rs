@@ -53,7 +53,7 @@ impl UsedResources {
     }
 
     /// The last resources that the connection has used with these tokens, if it has used only a few. The latest is at the end.
-    pub fn latest(&self, identity: &ConnectionTokens) -> &[CommandResource] {
+    pub(crate) fn latest(&self, identity: &ConnectionTokens) -> &[CommandResource] {
         match identity.has_same_tokens_as(&self.identity) {
             true => &self.resources,
             false => &[],
@@ -61,7 +61,7 @@ impl UsedResources {
     }
 
     /// Like [`UsedResources::latest`], but empty if the connection also has other work.
-    pub fn all(&self, identity: &ConnectionTokens) -> &[CommandResource] {
+    pub(crate) fn all(&self, identity: &ConnectionTokens) -> &[CommandResource] {
         if self.has_untracked_work {
             &[]
         } else {

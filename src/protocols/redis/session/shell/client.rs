@@ -18,18 +18,18 @@ use crate::protocols::redis::session::machine::{ClientPresence, CommandInput, In
 use crate::wire::resp::addresses::ReplyPiece;
 
 pub(super) struct RedisClientSocket {
-    pub stream: NetStream,
+    pub(crate) stream: NetStream,
     replies: ByteBuf,
     /// The replies behind those in `replies` that are not ready yet.
     deferred: Option<Box<DeferredReplies>>,
     /// The bytes that have come behind the machine's input.
-    pub backlog: Option<Box<CommandBacklog>>,
+    pub(crate) backlog: Option<Box<CommandBacklog>>,
     /// The memory that the session has borrowed for a large command or transaction.
-    pub reservation: Option<Box<MemoryReservation>>,
+    pub(crate) reservation: Option<Box<MemoryReservation>>,
 }
 
 impl RedisClientSocket {
-    pub fn new(stream: NetStream) -> RedisClientSocket {
+    pub(crate) fn new(stream: NetStream) -> RedisClientSocket {
         RedisClientSocket {
             stream,
             replies: ByteBuf::default(),
@@ -41,7 +41,7 @@ impl RedisClientSocket {
 
     /// Reads, if there is room. True if bytes or an end have come.
     #[inline]
-    pub fn read(&mut self, input: &mut CommandInput) -> bool {
+    pub(crate) fn read(&mut self, input: &mut CommandInput) -> bool {
         let mut has_come = false;
         // Reads until the socket has no more, so that a whole pipeline goes to the server in one system call.
         while input.wants_bytes() {
@@ -65,13 +65,13 @@ impl RedisClientSocket {
         has_come
     }
 
-    pub fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         self.backlog.is_some()
     }
 
     /// Whether `max_pipeline_bytes` is used up, and this connection has to give its memory back.
     #[inline]
-    pub fn is_evicted(&self) -> bool {
+    pub(crate) fn is_evicted(&self) -> bool {
         self.backlog.as_deref().is_some_and(CommandBacklog::is_evicted)
     }
 
@@ -80,7 +80,7 @@ impl RedisClientSocket {
     /// A callback that takes the machine's bytes for the client. It replaces the addresses of servers in them by the
     /// addresses of their listeners.
     #[inline]
-    pub fn reply_sink(&mut self, gate: &RedisGate, is_gone: bool) -> impl FnMut(ReplyPiece<'_>) {
+    pub(crate) fn reply_sink(&mut self, gate: &RedisGate, is_gone: bool) -> impl FnMut(ReplyPiece<'_>) {
         move |piece| match piece {
             _ if is_gone => {}
             ReplyPiece::Plain(bytes) => self.reply(bytes),
@@ -96,7 +96,7 @@ impl RedisClientSocket {
     }
 
     #[inline]
-    pub fn reply(&mut self, bytes: &[u8]) {
+    pub(crate) fn reply(&mut self, bytes: &[u8]) {
         match &mut self.deferred {
             None => {
                 self.replies.take_spare();
@@ -108,7 +108,7 @@ impl RedisClientSocket {
 
     /// Whether there is room for more replies.
     #[inline]
-    pub fn takes_replies(&self) -> bool {
+    pub(crate) fn takes_replies(&self) -> bool {
         let deferred = self
             .deferred
             .as_deref()
@@ -118,13 +118,13 @@ impl RedisClientSocket {
 
     /// Whether no replies wait.
     #[inline]
-    pub fn has_all_replies(&self) -> bool {
+    pub(crate) fn has_all_replies(&self) -> bool {
         self.replies.is_empty() && self.deferred.is_none()
     }
 
     /// Writes replies to the socket. True if it took some bytes.
     #[inline]
-    pub fn write(&mut self) -> io::Result<bool> {
+    pub(crate) fn write(&mut self) -> io::Result<bool> {
         let mut moved = false;
         self.deferred
             .take_if(|deferred| deferred.take_ready(self.replies.end()));
@@ -140,14 +140,14 @@ impl RedisClientSocket {
         Ok(moved)
     }
 
-    pub fn drop_replies(&mut self) {
+    pub(crate) fn drop_replies(&mut self) {
         self.replies = ByteBuf::default();
         self.deferred = None;
     }
 
     /// Whether the socket can take waiting replies or, with `reads`, has input. If not, this task is woken once that
     /// changes.
-    pub fn is_ready(&self, input: &CommandInput, reads: bool, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn is_ready(&self, input: &CommandInput, reads: bool, cx: &mut Context<'_>) -> bool {
         let reads = reads && input.wants_bytes();
         self.deferred
             .as_ref()
@@ -163,7 +163,7 @@ impl RedisClientSocket {
 
     /// Waits until the client's host has acknowledged all replies, or has taken no byte for `timeout`. If a command arrives
     /// at a closed socket, the kernel resets the connection, and drops the replies that it still has.
-    pub async fn deliver(&mut self, timeout: Duration) {
+    pub(crate) async fn deliver(&mut self, timeout: Duration) {
         let mut acknowledged = 0;
         let mut moved_at = Instant::now();
         while moved_at.elapsed() < timeout && self.write().is_ok() {
@@ -184,13 +184,13 @@ impl RedisClientSocket {
     }
 
     /// Closes the connection in a shutdown. A pool doesn't close its side of an idle connection, so this waits only briefly.
-    pub async fn close_for_shutdown(self, alarm: &mut DeadlineTimer) {
+    pub(crate) async fn close_for_shutdown(self, alarm: &mut DeadlineTimer) {
         linger::close_within(self.stream, alarm, SHUTDOWN_LINGER_MAX).await;
     }
 
     /// Closes the connection of a client that may still be sending. Closing it at once would cause a reset,
     /// and the client would lose its last reply.
-    pub async fn linger(self, input: &CommandInput, alarm: &mut DeadlineTimer) {
+    pub(crate) async fn linger(self, input: &CommandInput, alarm: &mut DeadlineTimer) {
         match input.progress {
             _ if input.has_ended() => self.stream.close(),
             InputMode::Commands => linger::close_within(self.stream, alarm, LINGER).await,

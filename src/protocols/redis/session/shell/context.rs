@@ -26,7 +26,7 @@ pub(super) struct ShellContext<'a> {
     env: SessionEnv<'a>,
     /// Wakes this task when this instance may no longer admit writes. It is set with the first fenced request.
     ownership: Option<ExpiryWaiter>,
-    pub ahead: RaisedAhead,
+    pub(crate) ahead: RaisedAhead,
 }
 
 /// The raises (durable writes of a new highest token) that were started early for later commands of a pipeline, by
@@ -35,7 +35,7 @@ pub(super) struct ShellContext<'a> {
 pub(super) struct RaisedAhead(BTreeMap<u64, StartedRaise>);
 
 impl<'a> ShellContext<'a> {
-    pub fn new(env: SessionEnv<'a>) -> Self {
+    pub(crate) fn new(env: SessionEnv<'a>) -> Self {
         ShellContext {
             env,
             ownership: None,
@@ -45,7 +45,7 @@ impl<'a> ShellContext<'a> {
 
     /// Begins to watch the gate's ownership, if one of these unsent flights depends on it.
     #[inline]
-    pub fn watch_ownership<'f>(&mut self, mut flights: impl Iterator<Item = &'f Flight<'f>>) {
+    pub(crate) fn watch_ownership<'f>(&mut self, mut flights: impl Iterator<Item = &'f Flight<'f>>) {
         if self.ownership.is_none() && self.env.keeper.is_leased() {
             self.ownership = flights.find_map(Flight::expiry_waiter);
         }
@@ -53,7 +53,7 @@ impl<'a> ShellContext<'a> {
 
     /// Ready if this instance has ceased to be the owner while something fenced was under way.
     #[inline]
-    pub fn poll_expired(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_expired(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
         self.ownership
             .as_mut()
             .map_or(Poll::Pending, |waiter| waiter.poll_expired(cx))
@@ -185,11 +185,11 @@ impl<'a> MachineContext for ShellContext<'a> {
 }
 
 impl RaisedAhead {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn insert(&mut self, number: u64, begun: StartedRaise) {
+    pub(crate) fn insert(&mut self, number: u64, begun: StartedRaise) {
         let earlier = self.0.get(&number);
         if earlier.is_none_or(|earlier| begun.may_raise() && !earlier.has_raised()) {
             self.0.insert(number, begun);
@@ -197,7 +197,7 @@ impl RaisedAhead {
     }
 
     /// Whether a raise that was started ahead for the command `present` has raised a mark. Forgets earlier commands.
-    pub fn has_raised(&mut self, present: u64) -> bool {
+    pub(crate) fn has_raised(&mut self, present: u64) -> bool {
         while let Some(first) = self.0.first_entry().filter(|first| *first.key() < present) {
             first.remove();
         }

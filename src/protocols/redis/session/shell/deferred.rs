@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 /// The replies that wait, in their order.
 #[derive(Default)]
-pub struct DeferredReplies {
+pub(crate) struct DeferredReplies {
     /// This needs a mutex because [`DeferredReplies::is_ready`] polls the first part through a shared reference.
     parts: Mutex<VecDeque<DeferredPart>>,
     /// The size of all parts that were ever added. It is an upper bound for the size of the waiting parts.
@@ -28,7 +28,7 @@ const AWAITED_BYTES: usize = 4096;
 
 impl DeferredReplies {
     #[cold]
-    pub fn push(&mut self, bytes: &[u8]) {
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.len += bytes.len();
         match self.parts.get_mut().back_mut() {
             Some(DeferredPart::Ready(last)) => last.extend_from_slice(bytes),
@@ -39,18 +39,18 @@ impl DeferredReplies {
         }
     }
 
-    pub fn push_awaited(&mut self, value: BoxFuture<'static, Vec<u8>>) {
+    pub(crate) fn push_awaited(&mut self, value: BoxFuture<'static, Vec<u8>>) {
         self.len += AWAITED_BYTES;
         self.parts.get_mut().push_back(DeferredPart::Awaited(value));
     }
 
-    pub fn len_upper_bound(&self) -> usize {
+    pub(crate) fn len_upper_bound(&self) -> usize {
         self.len
     }
 
     /// Moves the parts that are ready from the front to `out`. True if none is left.
     #[cold]
-    pub fn take_ready(&mut self, out: &mut Vec<u8>) -> bool {
+    pub(crate) fn take_ready(&mut self, out: &mut Vec<u8>) -> bool {
         let parts = self.parts.get_mut();
         while let Some(DeferredPart::Ready(bytes)) = parts.front() {
             out.extend_from_slice(bytes);
@@ -61,7 +61,7 @@ impl DeferredReplies {
 
     /// Whether the first part is ready. If not, this task is woken once it is.
     #[cold]
-    pub fn is_ready(&self, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn is_ready(&self, cx: &mut Context<'_>) -> bool {
         let mut parts = self.parts.lock();
         if let Some(DeferredPart::Awaited(value)) = parts.front_mut() {
             let Poll::Ready(value) = value.as_mut().poll(cx) else {

@@ -16,34 +16,34 @@ use crate::protocols::redis::{Redis, RedisCore, RedisGate, RedisPeer};
 /// The environment of a session.
 #[derive(Clone, Copy)]
 pub(in crate::protocols::redis) struct SessionEnv<'a> {
-    pub current_gate: &'a CurrentGate<Redis>,
+    pub(crate) current_gate: &'a CurrentGate<Redis>,
     /// The gate that serves this session. When a reload replaces it, another session goes on with the connection.
-    pub serving: &'a GateOnCore<Redis>,
+    pub(crate) serving: &'a GateOnCore<Redis>,
     /// The gate of `serving`.
-    pub gate: &'a RedisGate,
-    pub keeper: &'a Arc<Keeper>,
-    pub peer: &'a RedisPeer,
+    pub(crate) gate: &'a RedisGate,
+    pub(crate) keeper: &'a Arc<Keeper>,
+    pub(crate) peer: &'a RedisPeer,
 }
 
 impl<'a> SessionEnv<'a> {
-    pub fn rules(&self) -> &'a RedisRules {
+    pub(crate) fn rules(&self) -> &'a RedisRules {
         &self.gate.settings.rules
     }
 
-    pub fn core(&self) -> &'a RedisCore {
+    pub(crate) fn core(&self) -> &'a RedisCore {
         &self.serving.core
     }
 
-    pub fn listener(&self) -> &'a str {
+    pub(crate) fn listener(&self) -> &'a str {
         &self.gate.listener.name
     }
 
     #[inline]
-    pub fn settle_after(&self) -> Duration {
+    pub(crate) fn settle_after(&self) -> Duration {
         self.gate.listener.upstream.settle_after
     }
 
-    pub fn config(&self) -> MachineConfig<'a> {
+    pub(crate) fn config(&self) -> MachineConfig<'a> {
         let RedisGate {
             listener, settings, ..
         } = self.gate;
@@ -59,13 +59,13 @@ impl<'a> SessionEnv<'a> {
 
     /// The gate of a new configuration, if this connection goes on with it.
     #[inline]
-    pub fn successor(&self) -> Option<Arc<RedisGate>> {
+    pub(crate) fn successor(&self) -> Option<Arc<RedisGate>> {
         let latest = self.serving.is_replaced().then(|| self.current_gate.get())?;
         Redis::follows(self.gate, &latest.gate).then(|| Arc::clone(&latest.gate))
     }
 
     /// This client, as the admission sees it.
-    pub fn waiting_request(&self, write: bool, stated: &'a RawStatement) -> WaitingRequest<'a> {
+    pub(crate) fn waiting_request(&self, write: bool, stated: &'a RawStatement) -> WaitingRequest<'a> {
         WaitingRequest {
             wait_limit: &self.gate.wait_limit,
             write,
@@ -76,7 +76,7 @@ impl<'a> SessionEnv<'a> {
     }
 
     /// Until when a client that is idle from now on has to send a command.
-    pub fn idle_deadline(&self) -> Option<Instant> {
+    pub(crate) fn idle_deadline(&self) -> Option<Instant> {
         let idle_timeout = self.gate.settings.keys.limits.idle_timeout;
         idle_timeout.map(|timeout| Instant::now() + timeout)
     }

@@ -74,7 +74,7 @@ pub(in crate::protocols::redis) struct RedisSessionParts {
 const BUSY_TURNS_MAX: u32 = 16;
 
 impl RedisSessionParts {
-    pub fn new(client: NetStream) -> RedisSessionParts {
+    pub(crate) fn new(client: NetStream) -> RedisSessionParts {
         RedisSessionParts {
             client: RedisClientSocket::new(client),
             server: ServerConn::default(),
@@ -87,7 +87,7 @@ impl RedisSessionParts {
 
 impl<'a> RedisShell<'a> {
     /// Goes on with a connection under the gate of `env`.
-    pub fn new(env: SessionEnv<'a>, connection: RedisSessionParts) -> Self {
+    pub(crate) fn new(env: SessionEnv<'a>, connection: RedisSessionParts) -> Self {
         let mut shell = RedisShell {
             env,
             open: env.gate.sessions.open(env.peer.ip),
@@ -117,13 +117,13 @@ impl<'a> RedisShell<'a> {
     }
 
     /// Takes no more commands. The client still gets the replies that wait for it.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.machine.end();
     }
 
     /// Serves the connection until it ends, and closes both sides. Returns the connection if it has to go on
     /// under a new configuration.
-    pub async fn run(mut self) -> Option<RedisSessionParts> {
+    pub(crate) async fn run(mut self) -> Option<RedisSessionParts> {
         let Err(end) = self.serve().await;
         if end != RedisSessionEnd::Replaced {
             Box::pin(self.close(end)).await;

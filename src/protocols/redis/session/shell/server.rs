@@ -26,18 +26,18 @@ use crate::protocols::redis::session::machine::{
 /// The connection to the server that belongs to one client.
 #[derive(Default)]
 pub(super) struct ServerConn {
-    pub conn: Option<UpstreamConn>,
+    pub(crate) conn: Option<UpstreamConn>,
     /// The server's `run_id`, once this connection has told it.
-    pub run: Option<Arc<str>>,
-    pub spare: Option<SpareConnState>,
+    pub(crate) run: Option<Arc<str>>,
+    pub(crate) spare: Option<SpareConnState>,
     /// The gate's count of orphaned sessions (those with lost replies) when this client last asked for a check of them.
-    pub orphan_count_at_last_probe: u64,
+    pub(crate) orphan_count_at_last_probe: u64,
 }
 
 impl ServerConn {
     /// Whether the socket is writable (if `writes`) or readable (if `reads`). If not, this task is woken once that changes.
     #[inline]
-    pub fn is_ready(&self, writes: bool, reads: bool, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn is_ready(&self, writes: bool, reads: bool, cx: &mut Context<'_>) -> bool {
         self.conn
             .as_ref()
             .map(UpstreamConn::stream)
@@ -48,7 +48,7 @@ impl ServerConn {
     }
 
     /// Closes the connection. Unless the end is `in_order`, with no request or reply under way, the connection is reset.
-    pub fn close(self, in_order: bool) {
+    pub(crate) fn close(self, in_order: bool) {
         if let Some(conn) = self.conn.filter(|_| in_order) {
             conn.close();
         }

@@ -21,7 +21,7 @@ use crate::protocols::redis::session::machine::{
 /// The state of a connection that has no slot among `max_connections`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SpareConnState {
-    pub until: Instant,
+    pub(crate) until: Instant,
     /// The client has failed to get a slot. The connection ends once all its commands are answered.
     is_refused: bool,
 }
@@ -30,7 +30,7 @@ pub(super) struct SpareConnState {
 const SPARE_TIME: Duration = Duration::from_secs(5);
 
 impl SpareConnState {
-    pub fn from_now(is_refused: bool) -> SpareConnState {
+    pub(crate) fn from_now(is_refused: bool) -> SpareConnState {
         let until = Instant::now() + SPARE_TIME;
         SpareConnState { until, is_refused }
     }

@@ -15,7 +15,7 @@ pub(super) struct ShutdownTracking {
     /// Makes a shutdown wait for the open transaction. A transaction that arrives whole never has this.
     transaction: Option<TrackedSession>,
     /// Wakes the session when a new holder needs a slot among `max_connections`.
-    pub demand: Option<DemandWatch>,
+    pub(crate) demand: Option<DemandWatch>,
 }
 
 impl RedisShell<'_> {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::fences::{Marks, RESOURCES};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Rule {
+pub(crate) enum Rule {
     /// Each command gets one reply, in order. Only a fault may end a connection without them.
     OneReplyInOrder,
     /// No write is sent with a stale token, and none runs after a newer holder was let in.
@@ -21,7 +21,7 @@ pub enum Rule {
 
 /// A rare event that the simulation has to reach. Otherwise its runs would show nothing about that event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum RareEvent {
+pub(crate) enum RareEvent {
     CutBeforeSending,
     CutInTheMiddle,
     CutInTlsRecord,
@@ -40,7 +40,7 @@ pub enum RareEvent {
 }
 
 impl RareEvent {
-    pub const ALL: [RareEvent; 15] = [
+    pub(crate) const ALL: [RareEvent; 15] = [
         RareEvent::CutBeforeSending,
         RareEvent::CutInTheMiddle,
         RareEvent::CutInTlsRecord,
@@ -72,30 +72,30 @@ struct Operation {
 }
 
 #[derive(Default)]
-pub struct Checker {
+pub(crate) struct Checker {
     operations: Vec<Operation>,
     has_new_rules: bool,
     /// Those at the beginning of the present step.
-    pub marks: Marks,
+    pub(crate) marks: Marks,
     /// The first one.
-    pub violation: Option<(Rule, String)>,
-    pub scenes: BTreeSet<RareEvent>,
-    pub history: Vec<String>,
+    pub(crate) violation: Option<(Rule, String)>,
+    pub(crate) scenes: BTreeSet<RareEvent>,
+    pub(crate) history: Vec<String>,
 }
 
 impl Checker {
-    pub fn require(&mut self, holds: bool, rule: Rule, what: impl FnOnce() -> String) {
+    pub(crate) fn require(&mut self, holds: bool, rule: Rule, what: impl FnOnce() -> String) {
         if !holds && self.violation.is_none() {
             self.violation = Some((rule, what()));
         }
     }
 
-    pub fn record(&mut self, event: RareEvent) {
+    pub(crate) fn record(&mut self, event: RareEvent) {
         self.scenes.insert(event);
     }
 
     /// A client makes a command. Returns its id.
-    pub fn begin(&mut self, writes: &[usize], token: Option<u64>, in_transaction: bool) -> usize {
+    pub(crate) fn begin(&mut self, writes: &[usize], token: Option<u64>, in_transaction: bool) -> usize {
         self.operations.push(Operation {
             writes: writes.to_vec(),
             token,
@@ -108,19 +108,19 @@ impl Checker {
     }
 
     /// Later commands must obey the new rules.
-    pub fn reload_begins(&mut self) {
+    pub(crate) fn reload_begins(&mut self) {
         self.has_new_rules = true;
     }
 
     /// Now the earlier ones too.
-    pub fn reload_ends(&mut self) {
+    pub(crate) fn reload_ends(&mut self) {
         for operation in &mut self.operations {
             operation.obeys_new_rules = self.has_new_rules;
         }
     }
 
     /// The server runs a command. `sent` are the marks when the gate could last have stopped it.
-    pub fn runs(&mut self, id: usize, sent: &Marks, now: &Marks) {
+    pub(crate) fn runs(&mut self, id: usize, sent: &Marks, now: &Marks) {
         let operation = &mut self.operations[id];
         let has_run = std::mem::replace(&mut operation.has_run, true);
         let is_stale = |&resource: &usize| {
@@ -144,7 +144,7 @@ impl Checker {
     }
 
     /// The client has learned that the command has no effect.
-    pub fn refused(&mut self, id: usize) {
+    pub(crate) fn refused(&mut self, id: usize) {
         self.operations[id].is_refused = true;
         self.require(!self.has_run(id), Rule::RefusedHasNotRun, || {
             format!("{id} is refused after it ran")
@@ -152,7 +152,7 @@ impl Checker {
     }
 
     /// The commands of a transaction share the refusal of one of them.
-    pub fn called_stale(&mut self, id: usize) {
+    pub(crate) fn called_stale(&mut self, id: usize) {
         let Operation {
             writes,
             token,
@@ -164,7 +164,7 @@ impl Checker {
         self.require(may_be_true, Rule::RefusalIsTrue, || format!("{id} is not stale"));
     }
 
-    pub fn has_run(&self, id: usize) -> bool {
+    pub(crate) fn has_run(&self, id: usize) -> bool {
         self.operations[id].has_run
     }
 }

@@ -9,12 +9,12 @@ use crate::base::seeded_rng::SeededRng;
 use crate::wire::resp::{ReplyParser, RespValue, write_command};
 
 #[derive(Default)]
-pub struct Client {
+pub(crate) struct Client {
     token: Option<u64>,
     /// The bytes that the gate has not read yet.
-    pub unsent: VecDeque<u8>,
+    pub(crate) unsent: VecDeque<u8>,
     /// The bytes from the gate that it has not read yet.
-    pub unread: Vec<u8>,
+    pub(crate) unread: Vec<u8>,
     expected: VecDeque<Expected>,
     /// The commands that have got `QUEUED`.
     queued: Vec<Expected>,
@@ -25,7 +25,7 @@ pub struct Client {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Expected {
+pub(crate) enum Expected {
     Data {
         id: usize,
     },
@@ -40,7 +40,7 @@ pub enum Expected {
 }
 
 impl Client {
-    pub fn send(&mut self, expected: Option<Expected>, command: &str) {
+    pub(crate) fn send(&mut self, expected: Option<Expected>, command: &str) {
         let mut bytes = Vec::new();
         write_command(
             &mut bytes,
@@ -54,7 +54,7 @@ impl Client {
         self.expected.extend(expected);
     }
 
-    pub fn present(&mut self, token: u64, rng: &mut SeededRng) {
+    pub(crate) fn present(&mut self, token: u64, rng: &mut SeededRng) {
         self.end_transaction(rng);
         self.token = Some(token);
         let start = rng.pick(&["FENCE ", "CLIENT SETNAME fencing-token="]);
@@ -62,7 +62,7 @@ impl Client {
     }
 
     /// Sends the next piece of work.
-    pub fn work(&mut self, rng: &mut SeededRng, checker: &mut Checker) {
+    pub(crate) fn work(&mut self, rng: &mut SeededRng, checker: &mut Checker) {
         if self.in_transaction {
             return self.fill_transaction(rng, checker);
         }
@@ -108,7 +108,7 @@ impl Client {
         self.send(Some(Expected::Data { id }), &format!("{name} {}", keys.join(" ")));
     }
 
-    pub fn set(&mut self, resource: usize, value: &str, checker: &mut Checker) {
+    pub(crate) fn set(&mut self, resource: usize, value: &str, checker: &mut Checker) {
         let id = checker.begin(&[resource], self.token, self.in_transaction);
         self.send(
             Some(Expected::Data { id }),
@@ -150,7 +150,7 @@ impl Client {
         }
     }
 
-    pub fn end_transaction(&mut self, rng: &mut SeededRng) {
+    pub(crate) fn end_transaction(&mut self, rng: &mut SeededRng) {
         match rng.one_in(8) {
             _ if !std::mem::take(&mut self.in_transaction) => {}
             true => self.send(Some(Expected::Discard), "DISCARD"),
@@ -159,7 +159,7 @@ impl Client {
     }
 
     /// Reads the whole replies that have come.
-    pub fn read(&mut self, checker: &mut Checker) {
+    pub(crate) fn read(&mut self, checker: &mut Checker) {
         while let Ok((len, true)) = ReplyParser::default().read(&self.unread) {
             let reply = RespValue::read(&self.unread[..len]).unwrap();
             let text = self.unread.drain(..len).as_slice().escape_ascii().to_string();
@@ -225,12 +225,12 @@ impl Client {
         }
     }
 
-    pub fn has_all_replies(&self) -> bool {
+    pub(crate) fn has_all_replies(&self) -> bool {
         self.expected.is_empty()
     }
 
     /// The connection has ended in order. A library would repeat the commands without a reply, so none of them may run.
-    pub fn on_orderly_end(&mut self, checker: &mut Checker) {
+    pub(crate) fn on_orderly_end(&mut self, checker: &mut Checker) {
         self.read(checker);
         let unanswered = self.queued.iter().chain(&self.expected);
         unanswered

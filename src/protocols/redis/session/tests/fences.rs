@@ -17,30 +17,30 @@ use crate::protocols::redis::session::machine::{
 };
 
 /// Writes to `free` need no token. Only the new rules take `new`.
-pub const RESOURCES: [&str; 4] = ["lock:0", "lock:1", "free:0", "new:0"];
+pub(crate) const RESOURCES: [&str; 4] = ["lock:0", "lock:1", "free:0", "new:0"];
 
-pub type Marks = [Mark; RESOURCES.len()];
+pub(crate) type Marks = [Mark; RESOURCES.len()];
 
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Mark {
+pub(crate) struct Mark {
     /// The token that may write. While `highest` is above it, none may.
-    pub open: u64,
-    pub highest: u64,
+    pub(crate) open: u64,
+    pub(crate) highest: u64,
     /// How many raises have ended.
-    pub raises: u32,
+    pub(crate) raises: u32,
 }
 
 #[derive(Default)]
-pub struct Fences {
-    pub marks: Marks,
+pub(crate) struct Fences {
+    pub(crate) marks: Marks,
     committed: [usize; RESOURCES.len()],
     /// Each has a resource, and the connection whose end at the server settles it.
-    pub doubts: Vec<(usize, usize)>,
+    pub(crate) doubts: Vec<(usize, usize)>,
 }
 
 impl Fences {
     /// Ends the raise of this resource, if no older write can run any more.
-    pub fn open(&mut self, resource: usize) {
+    pub(crate) fn open(&mut self, resource: usize) {
         let is_drained = self.committed[resource] == 0 && self.doubts.iter().all(|doubt| doubt.0 != resource);
         let mark = &mut self.marks[resource];
         if is_drained && mark.open < mark.highest {
@@ -52,13 +52,13 @@ impl Fences {
 
 /// The fences, as the session on one connection sees them.
 #[derive(Clone)]
-pub struct Gate {
+pub(crate) struct Gate {
     pub fences: Rc<RefCell<Fences>>,
     pub connection: usize,
 }
 
 #[derive(Default)]
-pub struct Flight {
+pub(crate) struct Flight {
     /// `None` unless it is a fenced write.
     gate: Option<Gate>,
     parts: Vec<Part>,

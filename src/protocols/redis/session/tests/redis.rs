@@ -10,16 +10,16 @@ use crate::protocols::redis::tables;
 use crate::wire::resp::{CommandParser, CommandStatus, RespValue};
 
 #[derive(Default)]
-pub struct Redis {
-    pub connections: Vec<Connection>,
+pub(crate) struct Redis {
+    pub(crate) connections: Vec<Connection>,
     /// `CLIENT PAUSE WRITE`.
-    pub is_paused: bool,
+    pub(crate) is_paused: bool,
     /// The user's ACL forbids `MULTI`.
-    pub refuses_multi: bool,
+    pub(crate) refuses_multi: bool,
 }
 
 #[derive(Default)]
-pub struct Connection {
+pub(crate) struct Connection {
     /// A command of which only a part was sent.
     partial: Vec<u8>,
     parser: CommandParser,
@@ -27,9 +27,9 @@ pub struct Connection {
     arriving: VecDeque<Command>,
     state: State,
     transaction: Option<Vec<Command>>,
-    pub replies: Vec<u8>,
+    pub(crate) replies: Vec<u8>,
     /// The gate has closed it. The commands on their way can still run.
-    pub is_abandoned: bool,
+    pub(crate) is_abandoned: bool,
 }
 
 #[derive(Default)]
@@ -59,7 +59,7 @@ const COMMANDS: [(&str, &str, i64); 5] = [
     ("blpop", "write blocking", -2),
 ];
 
-pub fn table() -> CommandTable {
+pub(crate) fn table() -> CommandTable {
     let entries = COMMANDS.map(|(name, flags, last)| {
         let flags = RespValue::List(
             flags
@@ -82,7 +82,7 @@ pub fn table() -> CommandTable {
 
 impl Redis {
     /// Runs the next command of a connection, if it can.
-    pub fn step(&mut self, id: usize, marks: &Marks, checker: &mut Checker) {
+    pub(crate) fn step(&mut self, id: usize, marks: &Marks, checker: &mut Checker) {
         let connection = &mut self.connections[id];
         let (State::Ready | State::Postponed { .. }, Some(next)) =
             (&connection.state, connection.arriving.front())
@@ -147,7 +147,7 @@ impl Redis {
     }
 
     /// An element comes for the pop that blocks on this connection.
-    pub fn push(&mut self, id: usize, marks: &Marks, checker: &mut Checker) {
+    pub(crate) fn push(&mut self, id: usize, marks: &Marks, checker: &mut Checker) {
         let connection = &mut self.connections[id];
         if let (State::Blocked(pop), false) = (&connection.state, self.is_paused) {
             let reply = pop.run(id, &pop.sent, marks, checker);
@@ -159,7 +159,7 @@ impl Redis {
 
 impl Connection {
     /// The gate's socket has taken these bytes.
-    pub fn receive(&mut self, bytes: &mut Vec<u8>, marks: &Marks) {
+    pub(crate) fn receive(&mut self, bytes: &mut Vec<u8>, marks: &Marks) {
         self.partial.append(bytes);
         // After bytes that are no RESP, it reads no more.
         while let Ok(CommandStatus::Command(len)) = self.parser.read(&self.partial) {
@@ -174,7 +174,7 @@ impl Connection {
     }
 
     /// `CLIENT UNBLOCK`. A command that waits for the end of a pause gets the error, and stays.
-    pub fn unblock(&mut self, checker: &mut Checker) {
+    pub(crate) fn unblock(&mut self, checker: &mut Checker) {
         self.state = match self.state {
             State::Blocked(_) => State::Ready,
             State::Postponed { .. } => State::Postponed { was_unblocked: true },
@@ -185,11 +185,11 @@ impl Connection {
             .extend(b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n");
     }
 
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.state = State::Closed;
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         matches!(self.state, State::Closed)
     }
 }

@@ -24,17 +24,17 @@ use crate::protocols::redis::session::machine::{
 };
 use crate::wire::resp::addresses::ReplyPiece;
 
-pub struct Session {
-    pub machine: RedisMachine<'static, Gate>,
-    pub rules: &'static Arc<RedisRules>,
-    pub waiting: Option<Box<WaitingCommand<Flight>>>,
-    pub client: Client,
+pub(crate) struct Session {
+    pub(crate) machine: RedisMachine<'static, Gate>,
+    pub(crate) rules: &'static Arc<RedisRules>,
+    pub(crate) waiting: Option<Box<WaitingCommand<Flight>>>,
+    pub(crate) client: Client,
     socket: ServerSocket,
     inbox: ByteBuf,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Step {
+pub(crate) enum Step {
     ReadCommands,
     TakeCommands,
     MeetNeed,
@@ -47,19 +47,19 @@ pub enum Step {
 }
 
 /// What a step can use.
-pub struct StepEnv<'w> {
-    pub server: &'w mut Connection,
-    pub table: &'w Arc<CommandTable>,
-    pub latest_rules: &'static Arc<RedisRules>,
-    pub checker: &'w mut Checker,
-    pub rng: &'w mut SeededRng,
-    pub now: Instant,
+pub(crate) struct StepEnv<'w> {
+    pub(crate) server: &'w mut Connection,
+    pub(crate) table: &'w Arc<CommandTable>,
+    pub(crate) latest_rules: &'static Arc<RedisRules>,
+    pub(crate) checker: &'w mut Checker,
+    pub(crate) rng: &'w mut SeededRng,
+    pub(crate) now: Instant,
     /// Nothing fails, and each socket takes all.
-    pub is_calm: bool,
+    pub(crate) is_calm: bool,
 }
 
 impl Step {
-    pub const ALL: [Step; 9] = [
+    pub(crate) const ALL: [Step; 9] = [
         Step::ReadCommands,
         Step::TakeCommands,
         Step::MeetNeed,
@@ -87,7 +87,7 @@ impl StepEnv<'_> {
 }
 
 impl Session {
-    pub fn new(gate: Gate, env: &mut StepEnv<'_>) -> Session {
+    pub(crate) fn new(gate: Gate, env: &mut StepEnv<'_>) -> Session {
         let config = config(env.latest_rules);
         let mut socket = ServerSocket::default();
         socket.has_tls = env.rng.one_in(2);
@@ -102,14 +102,14 @@ impl Session {
     }
 
     /// After [`RedisSessionEnd::Replaced`].
-    pub fn renew(mut self, env: &StepEnv<'_>) -> Session {
+    pub(crate) fn renew(mut self, env: &StepEnv<'_>) -> Session {
         self.rules = env.latest_rules;
         let config = config(self.rules);
         self.machine = RedisMachine::new(self.machine.context.clone(), config, self.machine.save(), env.now);
         self
     }
 
-    pub fn step(&mut self, step: Step, env: &mut StepEnv<'_>) -> Result<(), RedisSessionEnd> {
+    pub(crate) fn step(&mut self, step: Step, env: &mut StepEnv<'_>) -> Result<(), RedisSessionEnd> {
         self.machine.reload = (!Arc::ptr_eq(self.rules, env.latest_rules)).then(|| PendingReload {
             rules: Arc::clone(env.latest_rules),
             keeps_session: true,

@@ -6,13 +6,13 @@ use std::io;
 use crate::gate::upstream::queued::SendSocket;
 
 #[derive(Default)]
-pub struct ServerSocket {
-    pub has_tls: bool,
+pub(crate) struct ServerSocket {
+    pub(crate) has_tls: bool,
     /// How many bytes the next write can take.
-    pub room: usize,
+    pub(crate) room: usize,
     /// The bytes that were taken, and can't be stopped any more.
-    pub taken: Vec<u8>,
-    pub sent: u64,
+    pub(crate) taken: Vec<u8>,
+    pub(crate) sent: u64,
     /// The text of the record that is begun, and how many of its bytes are not taken yet.
     record: Vec<u8>,
     left: usize,

@@ -19,7 +19,7 @@ use crate::protocols::redis::session::machine::{
     ClientPresence, CommandNeed, RedisSessionEnd, ShutdownStage,
 };
 
-pub struct World {
+pub(crate) struct World {
     /// A client whose connection has ended comes again.
     sessions: [Option<Session>; 3],
     redis: Redis,
@@ -71,7 +71,7 @@ impl World {
         }
     }
 
-    pub fn run(seed: u64) -> Checker {
+    pub(crate) fn run(seed: u64) -> Checker {
         let mut world = World::new(seed);
         for _ in 0..STEPS {
             world.now += Duration::from_millis(1);

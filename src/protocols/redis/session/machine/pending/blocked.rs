@@ -9,12 +9,12 @@ use crate::protocols::redis::session::machine::blocked::{BlockingCommand, Unbloc
 impl<F: MachineFlight> PendingReplies<F> {
     /// The command that may block. Only the gate's own replies and its probe can stand behind it.
     #[inline]
-    pub fn blocking(&self) -> Option<&PendingReply<F>> {
+    pub(crate) fn blocking(&self) -> Option<&PendingReply<F>> {
         let mut ends = self.first().into_iter().chain(self.last());
         ends.find(|reply| reply.kind.is_blocking())
     }
 
-    pub fn first_blocked_mut(&mut self) -> Option<&mut BlockingCommand> {
+    pub(crate) fn first_blocked_mut(&mut self) -> Option<&mut BlockingCommand> {
         match &mut self.queue.front_mut()?.kind {
             ReplyKind::Blocking(blocked) => Some(blocked),
             _ => None,
@@ -22,18 +22,18 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Whether the server has got a command that may block for ever, and the gate does not try to end it yet.
-    pub fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         let first = self.first().filter(|_| self.sent > 0);
         first.is_some_and(|first| first.kind.is_blocking()) && self.unblocking_since().is_none()
     }
 
     /// Since when the gate has been trying to unblock the first command, if it is trying.
-    pub fn unblocking_since(&self) -> Option<Instant> {
+    pub(crate) fn unblocking_since(&self) -> Option<Instant> {
         self.first()?.kind.blocked()?.unblocking_since()
     }
 
     /// Marks the blocked command, if there is one, as to be unblocked from now on.
-    pub fn unblock(&mut self, now: Instant) {
+    pub(crate) fn unblock(&mut self, now: Instant) {
         if self.is_blocked()
             && let Some(blocked) = self.first_blocked_mut()
         {

@@ -56,14 +56,14 @@ impl<F> Default for PendingReplies<F> {
 impl<F: MachineFlight> PendingReplies<F> {
     /// Adds an entry for the request at these offsets in the outbox. Its flight is unfenced.
     #[inline(always)]
-    pub fn push(&mut self, kind: ReplyKind, range: Range<u64>) -> &mut PendingReply<F> {
+    pub(crate) fn push(&mut self, kind: ReplyKind, range: Range<u64>) -> &mut PendingReply<F> {
         self.queue
             .push_back_mut(PendingReply::new(kind, F::unfenced(), range))
     }
 
     /// Adds a plain reply, if `admit` admits its flight. `admit` also gets the flight of the entry before.
     #[inline(always)] // so that the entry, which is large, is built in its place and not copied
-    pub fn push_if(
+    pub(crate) fn push_if(
         &mut self,
         range: Range<u64>,
         admit: impl FnOnce(&mut F, Option<&F>) -> bool,
@@ -80,70 +80,70 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Adds a reply of the gate's own.
-    pub fn push_own(&mut self, own_reply: Vec<u8>, muted: bool) {
+    pub(crate) fn push_own(&mut self, own_reply: Vec<u8>, muted: bool) {
         self.own_bytes += own_reply.len();
         self.push(ReplyKind::Own(own_reply), 0..0).muted = muted;
     }
 
     /// Puts a reply of the gate's own at the front, in place of the entry that was just taken from there.
-    pub fn push_own_first(&mut self, own_reply: Vec<u8>) {
+    pub(crate) fn push_own_first(&mut self, own_reply: Vec<u8>) {
         let reply = PendingReply::new(ReplyKind::Own(own_reply), F::unfenced(), 0..0);
         self.queue.push_front(reply);
         self.sent += 1;
     }
 
     /// Notes where the last request ends: it has now come whole from the client.
-    pub fn end_last_at(&mut self, ends: u64) {
+    pub(crate) fn end_last_at(&mut self, ends: u64) {
         if let Some(last) = self.queue.back_mut() {
             last.range.end = ends;
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
     #[inline]
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.is_window_full() || self.own_bytes >= OWN_BYTES_MAX
     }
 
-    pub fn first(&self) -> Option<&PendingReply<F>> {
+    pub(crate) fn first(&self) -> Option<&PendingReply<F>> {
         self.queue.front()
     }
 
-    pub fn last(&self) -> Option<&PendingReply<F>> {
+    pub(crate) fn last(&self) -> Option<&PendingReply<F>> {
         self.queue.back()
     }
 
     /// Whether the next command has to wait for the last reply.
-    pub fn ends_with_barrier(&self) -> bool {
+    pub(crate) fn ends_with_barrier(&self) -> bool {
         self.queue.back().is_some_and(|last| last.kind.is_barrier())
     }
 
     /// Whether all requests were sent, and none of them blocks or changes the connection.
-    pub fn is_steady(&self) -> bool {
+    pub(crate) fn is_steady(&self) -> bool {
         self.sent == self.queue.len() && !self.ends_with_barrier() && !self.window.has_borrowed()
     }
 
     /// Whether any reply of the server is to come.
-    pub fn awaits_server(&self) -> bool {
+    pub(crate) fn awaits_server(&self) -> bool {
         self.queue.iter().any(|reply| reply.kind.is_from_server())
     }
 
     /// Where the oldest request begins that has no reply.
-    pub fn unanswered_from(&self) -> Option<u64> {
+    pub(crate) fn unanswered_from(&self) -> Option<u64> {
         let oldest = self.queue.iter().find(|reply| reply.kind.is_from_server());
         oldest.map(|oldest| oldest.range.start)
     }
 
     /// Whether no reply of the server is to come behind the first one.
-    pub fn awaits_only_first(&self) -> bool {
+    pub(crate) fn awaits_only_first(&self) -> bool {
         !self.queue.iter().skip(1).any(|reply| reply.kind.is_from_server())
     }
 
     /// Whether the server may have got a fenced write to which it has not replied.
-    pub fn has_committed_write(&self) -> bool {
+    pub(crate) fn has_committed_write(&self) -> bool {
         let mut flights = self.queue.iter().map(|reply| &reply.flight);
         flights.any(|flight| flight.is_fenced_write() && flight.is_committed())
     }
@@ -152,7 +152,7 @@ impl<F: MachineFlight> PendingReplies<F> {
 
     /// The flights and the offsets of the requests that were not sent whole.
     #[inline]
-    pub fn unsent(&mut self) -> impl Iterator<Item = (&mut F, Range<u64>)> {
+    pub(crate) fn unsent(&mut self) -> impl Iterator<Item = (&mut F, Range<u64>)> {
         let unsent = self.queue.range_mut(self.sent..);
         let requests = unsent.filter(|reply| reply.kind.is_from_server());
         requests.map(|reply| (&mut reply.flight, reply.range.clone()))
@@ -160,7 +160,7 @@ impl<F: MachineFlight> PendingReplies<F> {
 
     /// Notes that the server's socket has taken `sent` bytes in all. Returns true if the server had nothing to do
     /// before, so that its `response_timeout` begins now.
-    pub fn record_sent(&mut self, sent: u64, now: Instant) -> bool {
+    pub(crate) fn record_sent(&mut self, sent: u64, now: Instant) -> bool {
         let mut earlier = self.queue.range(..self.sent);
         let was_idle = !earlier.any(|reply| reply.kind.is_from_server());
         let mut has_request = false;
@@ -181,7 +181,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// The first entry whose request was not sent whole.
-    pub fn next_unsent(&self) -> Option<&PendingReply<F>> {
+    pub(crate) fn next_unsent(&self) -> Option<&PendingReply<F>> {
         self.queue.get(self.next_unsent_index()?)
     }
 
@@ -190,14 +190,14 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// The first entry whose request was not sent whole and may not be sent any more.
-    pub fn first_stale(&self) -> Option<&PendingReply<F>> {
+    pub(crate) fn first_stale(&self) -> Option<&PendingReply<F>> {
         let mut unsent = self.queue.range(self.sent..);
         unsent.find(|reply| !reply.flight.is_current())
     }
 
     /// Replaces the first request that was not sent whole by this reply for the client. No byte of the request may have
     /// been sent. Returns its offsets: the caller has to remove these bytes from the outbox.
-    pub fn refuse_next(&mut self, own_reply: Vec<u8>) -> Option<Range<u64>> {
+    pub(crate) fn refuse_next(&mut self, own_reply: Vec<u8>) -> Option<Range<u64>> {
         let index = self.next_unsent_index()?;
         let reply = &mut self.queue[index];
         let range = reply.range.clone();
@@ -210,7 +210,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Adds an entry for a request of the gate that was put at these offsets, in front of all unsent ones.
-    pub fn put_first(&mut self, range: Range<u64>) {
+    pub(crate) fn put_first(&mut self, range: Range<u64>) {
         let index = self.next_unsent_index().unwrap_or(self.queue.len());
         self.shift_request_offsets(index, |later| later + (range.end - range.start));
         let reply = PendingReply::new(ReplyKind::Ignored, F::unfenced(), range);
@@ -230,13 +230,13 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// The entries behind the last `MULTI`, from back to front.
-    pub fn behind_multi(&mut self) -> impl Iterator<Item = &mut PendingReply<F>> {
+    pub(crate) fn behind_multi(&mut self) -> impl Iterator<Item = &mut PendingReply<F>> {
         let backwards = self.queue.iter_mut().rev();
         backwards.take_while(|reply| !matches!(reply.kind, ReplyKind::AssumedMulti))
     }
 
     /// The server has refused a `MULTI`. So the entries at the front, which followed it, become ordinary commands.
-    pub fn dissolve_transaction(&mut self) {
+    pub(crate) fn dissolve_transaction(&mut self) {
         for reply in &mut self.queue {
             match reply.kind {
                 ReplyKind::Multi | ReplyKind::AssumedMulti => break,
@@ -247,7 +247,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Gives the first request that was not sent whole another flight.
-    pub fn replace_next_flight(&mut self, mut flight: F) {
+    pub(crate) fn replace_next_flight(&mut self, mut flight: F) {
         if let Some(index) = self.next_unsent_index() {
             if self.queue[index].kind.is_blocking() {
                 flight.count_as_idle();
@@ -257,7 +257,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Drops the first entry whose request was not sent whole, and all entries behind it.
-    pub fn drop_unsent(&mut self) {
+    pub(crate) fn drop_unsent(&mut self) {
         if let Some(index) = self.next_unsent_index() {
             self.forget_unsent_followers();
             self.queue.truncate(index);
@@ -265,7 +265,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Drops the last entry, if its request is still coming from the client.
-    pub fn drop_incomplete_last(&mut self) {
+    pub(crate) fn drop_incomplete_last(&mut self) {
         if self
             .queue
             .back()
@@ -276,7 +276,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         }
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.queue.clear();
         self.followers = RunFollowers::default();
         self.sent = 0;
@@ -286,7 +286,7 @@ impl<F: MachineFlight> PendingReplies<F> {
 
     /// Takes the first entry, whose reply has come whole. `None` if another reply to the same command is to
     /// come.
-    pub fn complete_first(&mut self, frame: &ReplySummary) -> Option<PendingReply<F>> {
+    pub(crate) fn complete_first(&mut self, frame: &ReplySummary) -> Option<PendingReply<F>> {
         if let ReplyKind::ShardSubscriptions { confirmed, failed } = &mut self.queue.front_mut()?.kind
             && !*confirmed
             && !*failed
@@ -302,7 +302,7 @@ impl<F: MachineFlight> PendingReplies<F> {
 
     /// Notes that the server has confirmed a subscription. Returns the command if that was its last
     /// confirmation.
-    pub fn confirm(&mut self, confirmed_kind: SubscriptionKind) -> Option<PendingReply<F>> {
+    pub(crate) fn confirm(&mut self, confirmed_kind: SubscriptionKind) -> Option<PendingReply<F>> {
         match &mut self.queue.front_mut()?.kind {
             ReplyKind::ShardSubscriptions { confirmed, .. } => *confirmed = true,
             ReplyKind::Subscriptions { kind, left } if *kind == confirmed_kind => {
@@ -317,12 +317,12 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     #[inline]
-    pub fn begins_with_own(&self) -> bool {
+    pub(crate) fn begins_with_own(&self) -> bool {
         self.first().is_some_and(|first| !first.kind.is_from_server())
     }
 
     /// Takes the first entry if it is a reply of the gate's own. The flag is false if `CLIENT REPLY` has muted it.
-    pub fn pop_own_reply(&mut self) -> Option<(Vec<u8>, bool)> {
+    pub(crate) fn pop_own_reply(&mut self) -> Option<(Vec<u8>, bool)> {
         let first = self.queue.front_mut()?;
         let ReplyKind::Own(own_reply) = &mut first.kind else {
             return None;
@@ -331,7 +331,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Takes the first entry.
-    pub fn pop(&mut self) -> Option<PendingReply<F>> {
+    pub(crate) fn pop(&mut self) -> Option<PendingReply<F>> {
         let first = self.queue.pop_front();
         self.followers.count -= first.as_ref().map_or(0, |first| first.followers as usize);
         self.sent = self.sent.saturating_sub(1);
@@ -344,7 +344,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     /// The flights for which the session has to notice a higher token. This is the next unsent write, which can still
     /// be cancelled, or else a blocked write. If the client reads no replies, sent writes count too, once for each
     /// resource. `is_paused` says that the next write has been stopped already.
-    pub fn flights_to_watch(&self, takes_replies: bool, is_paused: bool) -> impl Iterator<Item = &F> {
+    pub(crate) fn flights_to_watch(&self, takes_replies: bool, is_paused: bool) -> impl Iterator<Item = &F> {
         let is_write = |reply: &&PendingReply<F>| reply.is_fenced_write();
         let next = self.next_unsent().filter(|_| !is_paused).filter(is_write);
         let blocked = || self.first().filter(|_| self.is_blocked()).filter(is_write);
@@ -359,7 +359,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Consumes the queue, and returns the entries that still have no reply.
-    pub fn into_entries(self) -> impl Iterator<Item = PendingReply<F>> {
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = PendingReply<F>> {
         self.queue.into_iter()
     }
 }

@@ -21,24 +21,24 @@ use crate::wire::resp::addresses::{AddressListing, AwaitedReply};
 /// One reply that the client still has to get, or that the gate waits for.
 #[derive(Debug)]
 pub(crate) struct PendingReply<F> {
-    pub kind: ReplyKind,
-    pub flight: F,
+    pub(crate) kind: ReplyKind,
+    pub(crate) flight: F,
     /// The request's offsets in the stream to the server. Its end may be [`STILL_COMING`].
-    pub range: Range<u64>,
+    pub(crate) range: Range<u64>,
     /// When the server's socket had taken the last byte of the request.
-    pub sent: Option<Instant>,
+    pub(crate) sent: Option<Instant>,
     /// The command stands in a transaction: the reply must say that it is queued.
-    pub in_transaction: bool,
+    pub(crate) in_transaction: bool,
     /// The number of further commands that share this entry: see `runs.rs`.
-    pub followers: u32,
+    pub(crate) followers: u32,
     /// The client wants no reply.
-    pub muted: bool,
+    pub(crate) muted: bool,
     /// The command writes without a fence, and its duration is measured for `fencegate traffic`.
-    pub is_timed: bool,
-    pub exposure: ReloadExposure,
+    pub(crate) is_timed: bool,
+    pub(crate) exposure: ReloadExposure,
     /// The resources for which the command's tokens were compared, in the order of its flight's fences. A write that is
     /// held back behind a `MULTI` gets its resources first, and its flight later.
-    pub resources: CommandResources,
+    pub(crate) resources: CommandResources,
 }
 
 /// The end of a request of which only a part has come from the client.
@@ -51,9 +51,9 @@ pub(crate) const QUEUED: &[u8] = b"+QUEUED\r\n";
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReloadExposure {
     /// The gate compares no token for one of its keys.
-    pub lacks_token: bool,
+    pub(crate) lacks_token: bool,
     /// Its token names a lock.
-    pub names_lock: bool,
+    pub(crate) names_lock: bool,
 }
 
 /// From whom a reply comes, and what it changes.
@@ -116,25 +116,25 @@ pub(crate) enum IdentityCommand {
 /// What a name or a user changes, once the server has accepted it.
 #[derive(Debug)]
 pub(crate) struct IdentityChange {
-    pub changes: Vec<TokenChange>,
-    pub by: IdentityCommand,
+    pub(crate) changes: Vec<TokenChange>,
+    pub(crate) by: IdentityCommand,
     /// The login, if the gate keeps it so that it can kill old sessions as this user.
-    pub login: Option<Arc<RedisUser>>,
+    pub(crate) login: Option<Arc<RedisUser>>,
     /// The login, if the listener has `clients`.
-    pub checked: Option<CheckedRedisLogin>,
+    pub(crate) checked: Option<CheckedRedisLogin>,
 }
 
 impl ReplyKind {
     /// Whether the reply comes from the server.
-    pub fn is_from_server(&self) -> bool {
+    pub(crate) fn is_from_server(&self) -> bool {
         !matches!(self, ReplyKind::Own(_))
     }
 
-    pub fn is_blocking(&self) -> bool {
+    pub(crate) fn is_blocking(&self) -> bool {
         matches!(self, Self::Blocking(_))
     }
 
-    pub fn blocked(&self) -> Option<&BlockingCommand> {
+    pub(crate) fn blocked(&self) -> Option<&BlockingCommand> {
         match self {
             Self::Blocking(blocked) => Some(blocked),
             _ => None,
@@ -142,7 +142,7 @@ impl ReplyKind {
     }
 
     /// Whether the reply consists of confirmations of subscriptions.
-    pub fn is_subscription(&self) -> bool {
+    pub(crate) fn is_subscription(&self) -> bool {
         matches!(self, Self::Subscriptions { .. } | Self::ShardSubscriptions { .. })
     }
 
@@ -157,7 +157,7 @@ impl ReplyKind {
     }
 
     /// Whether the next command has to wait for this reply, because the reply decides what the command means.
-    pub fn is_barrier(&self) -> bool {
+    pub(crate) fn is_barrier(&self) -> bool {
         !matches!(
             self,
             Self::Plain
@@ -172,14 +172,14 @@ impl ReplyKind {
 }
 
 impl ReloadExposure {
-    pub fn of(claims: &RequestClaims, write: bool, identity: &ConnectionTokens) -> ReloadExposure {
+    pub(crate) fn of(claims: &RequestClaims, write: bool, identity: &ConnectionTokens) -> ReloadExposure {
         ReloadExposure {
             lacks_token: write && claims.writes_without_token(),
             names_lock: write && identity.names_a_lock(),
         }
     }
 
-    pub fn is_any(self) -> bool {
+    pub(crate) fn is_any(self) -> bool {
         self.lacks_token || self.names_lock
     }
 }
@@ -209,7 +209,7 @@ impl<F> PendingReply<F> {
     }
 
     /// Whether the client gets the server's reply.
-    pub fn is_for_client(&self, is_error: bool) -> bool {
+    pub(crate) fn is_for_client(&self, is_error: bool) -> bool {
         let hidden = match self.kind {
             ReplyKind::Ignored
             | ReplyKind::ClientId
@@ -228,19 +228,19 @@ impl<F> PendingReply<F> {
 
 impl<F: MachineFlight> PendingReply<F> {
     #[inline]
-    pub fn is_fenced_write(&self) -> bool {
+    pub(crate) fn is_fenced_write(&self) -> bool {
         self.flight.is_fenced_write()
     }
 
     /// Whether a fenced write may still take effect after this reply: the server has aborted it, but a module may go on.
     #[inline]
-    pub fn may_still_run(&self, frame: &ReplySummary) -> bool {
+    pub(crate) fn may_still_run(&self, frame: &ReplySummary) -> bool {
         let is_of_module = self.kind.blocked().is_none_or(|blocked| blocked.is_of_module);
         frame.has_unblock_error() && self.is_fenced_write() && is_of_module
     }
 
     /// Whether the same command may be admitted again. `cut` is the reason why its flight was cancelled.
-    pub fn may_pass_after(&self, cut: FlightCut) -> bool {
+    pub(crate) fn may_pass_after(&self, cut: FlightCut) -> bool {
         match cut {
             FlightCut::Fenced { index } => self
                 .resources
@@ -253,7 +253,7 @@ impl<F: MachineFlight> PendingReply<F> {
     }
 
     /// Whether its request is a fenced write that may not be sent any more.
-    pub fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         self.is_fenced_write() && !self.flight.is_current()
     }
 }

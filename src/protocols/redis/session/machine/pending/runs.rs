@@ -26,14 +26,14 @@ impl<F: MachineFlight> PendingReplies<F> {
 
     /// Whether writes may form runs. In a short pipeline, each write keeps its own flight, so that the metrics count it.
     #[inline]
-    pub fn takes_runs_of_writes(&self) -> bool {
+    pub(crate) fn takes_runs_of_writes(&self) -> bool {
         self.commands() >= RUNS_OF_WRITES_FROM
     }
 
     /// Adds a command of this length to the last entry. That entry must be plain, and its request must come right before
     /// the command in the outbox.
     #[inline(always)]
-    pub fn extend_last(&mut self, len: u32) {
+    pub(crate) fn extend_last(&mut self, len: u32) {
         if let Some(last) = self.queue.back_mut() {
             last.followers += 1;
             self.followers.count += 1;
@@ -57,7 +57,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Lets the next request stand alone, so that it can be refused or admitted again.
-    pub fn isolate_next(&mut self) {
+    pub(crate) fn isolate_next(&mut self) {
         if let Some(index) = self.next_unsent_index() {
             self.split_off(index, self.queue[index].followers);
         }

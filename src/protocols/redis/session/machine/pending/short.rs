@@ -14,7 +14,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     ///
     /// `time` is called with the moment at which fenced writes were sent, and with their count. For a write without a
     /// fence, it is called with the count 0.
-    pub fn settle_short(
+    pub(crate) fn settle_short(
         &mut self,
         bytes: &[u8],
         sent: u64,

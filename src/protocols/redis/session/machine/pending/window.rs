@@ -56,7 +56,7 @@ impl<F: MachineFlight> PendingReplies<F> {
 
     /// Doubles the limit on entries if the queue has reached it, and if `borrow` grants the bytes for that.
     #[inline]
-    pub fn widen(&mut self, borrow: impl FnOnce(usize) -> bool) {
+    pub(crate) fn widen(&mut self, borrow: impl FnOnce(usize) -> bool) {
         let entries = self.window.entries;
         if self.queue.len() >= entries
             && !self.is_at_command_limit()
@@ -67,7 +67,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Frees the borrowed memory. The queue must be empty.
-    pub fn narrow(&mut self) {
+    pub(crate) fn narrow(&mut self) {
         self.queue.shrink_to_fit();
         self.window.entries = WINDOW_MIN;
     }

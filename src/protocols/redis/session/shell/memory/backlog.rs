@@ -45,9 +45,9 @@ pub(super) enum BacklogIntake {
 #[derive(Clone, Copy)]
 pub(super) struct EvictionState {
     /// The number of commands that still lack their error.
-    pub unanswered: u64,
-    pub began: Instant,
-    pub last_input: Instant,
+    pub(crate) unanswered: u64,
+    pub(crate) began: Instant,
+    pub(crate) last_input: Instant,
 }
 
 struct BacklogChunk {
@@ -75,7 +75,7 @@ impl EvictionState {
 
     /// Whether the session may end, once the client has got all its errors: the client has finished its pipeline, or
     /// its time is over. `is_drained`: the client is not in the middle of a command.
-    pub fn is_over(&self, is_drained: bool) -> bool {
+    pub(crate) fn is_over(&self, is_drained: bool) -> bool {
         let pause = self.last_input.elapsed();
         match is_drained {
             true => pause >= EvictionState::PAUSE_MIN || self.began.elapsed() >= EvictionState::TIMEOUT,
@@ -115,7 +115,7 @@ impl CommandBacklog {
     }
 
     /// When [`CommandBacklog::service`] has to be called, even if no socket is ready.
-    pub fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         match self.next {
             BacklogWait::Recheck(at) | BacklogWait::Refusal(at) => Some(at),
             BacklogWait::Nothing | BacklogWait::Input => None,
@@ -123,7 +123,7 @@ impl CommandBacklog {
     }
 
     /// Moves the oldest bytes to `input`, and returns their number. The backlog must not be empty.
-    pub fn drain_into(&mut self, input: &mut ByteBuf) -> usize {
+    pub(crate) fn drain_into(&mut self, input: &mut ByteBuf) -> usize {
         let bytes = &mut self.chunks[0].bytes;
         let len = bytes.len().min(STREAM_AT);
         input.end().extend_from_slice(&bytes.filled()[..len]);
@@ -137,18 +137,18 @@ impl CommandBacklog {
 
     /// Whether there is something to do. If not, this task is woken once that changes. `takes_commands`: the session
     /// wants more input.
-    pub fn is_ready(&self, stream: &NetStream, takes_commands: bool, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn is_ready(&self, stream: &NetStream, takes_commands: bool, cx: &mut Context<'_>) -> bool {
         takes_commands && !self.chunks.is_empty()
             || !matches!(self.next, BacklogWait::Refusal(_))
                 && self.borrower.as_ref().is_some_and(|own| own.poll_evicted(cx))
             || self.next == BacklogWait::Input && stream.poll_read_ready(cx).is_ready()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }
 
-    pub fn is_evicted(&self) -> bool {
+    pub(crate) fn is_evicted(&self) -> bool {
         self.borrower.as_ref().is_some_and(|own| own.is_evicted())
     }
 

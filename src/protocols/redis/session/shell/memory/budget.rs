@@ -113,7 +113,7 @@ impl MemoryBorrower {
     }
 
     /// Whether the connection is evicted. If not, an eviction wakes this task.
-    pub fn poll_evicted(&self, cx: &Context<'_>) -> bool {
+    pub(crate) fn poll_evicted(&self, cx: &Context<'_>) -> bool {
         self.waker.register(cx.waker());
         self.is_evicted()
     }

@@ -17,7 +17,7 @@ use crate::protocols::redis::session::machine::OWN_BYTES;
 
 /// The memory that one session has borrowed for a large command or transaction. Dropping it returns the memory.
 pub(crate) struct MemoryReservation {
-    pub borrower: Arc<MemoryBorrower>,
+    pub(crate) borrower: Arc<MemoryBorrower>,
     /// Each has [`STEP_BYTES`].
     loans: Vec<MemoryLoan>,
     overdraft: Option<MutexGuard<'static, ()>>,
