@@ -38,8 +38,8 @@ fn fast_way(c: &mut Criterion) {
             b.iter(|| {
                 let key = *next.next().expect("a cycle has no end");
                 let (entry, _) = table.get_unpinned(black_box(key)).expect("every key was loaded");
-                assert!(entry.door.admits(claim, None) && entry.door.commit(claim, None));
-                black_box(entry.door.settle())
+                assert!(entry.fast_path.admits(claim, None) && entry.fast_path.commit(claim, None));
+                black_box(entry.fast_path.settle())
             });
         });
     }
@@ -54,7 +54,7 @@ fn refusal(c: &mut Criterion) {
         b.iter(|| {
             let key = *next.next().expect("a cycle has no end");
             let (entry, _) = table.get_unpinned(black_box(key)).expect("every key was loaded");
-            black_box(entry.door.admits(Claim::Token(Token(33)), None))
+            black_box(entry.fast_path.admits(Claim::Token(Token(33)), None))
         });
     });
 }
@@ -100,7 +100,10 @@ fn threads(c: &mut Criterion) {
                     None,
                 )],
             );
-            let mut flight = keeper.0.quick(&asks, true).expect("the token equals the mark");
+            let mut flight = keeper
+                .0
+                .try_admit(&asks, true)
+                .expect("the token equals the mark");
             FenceClaim::count(&asks, false, &decisions);
             flight.commit().expect("no newer holder comes");
             metrics.upstream_seconds.observe(Duration::from_micros(50));

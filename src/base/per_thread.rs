@@ -31,7 +31,7 @@ impl<T> PerThread<T> {
     /// This thread's value.
     #[inline]
     #[must_use]
-    pub(crate) fn mine(&self) -> &T {
+    pub(crate) fn local(&self) -> &T {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         thread_local! {
             static THREAD_SLOT: usize = NEXT.fetch_add(1, Ordering::Relaxed) % *SLOTS;

@@ -91,7 +91,7 @@ pub(crate) fn tls_config(tls: &DatabaseTls) -> Result<Arc<ClientConfig>, TlsOpti
 /// Logs in on a stream. If the stream is to have TLS, its handshake must be done already.
 pub(crate) async fn log_in(config: &Config, stream: NetStream) -> Result<PostgresClientConnection, Error> {
     let mut config = config.clone();
-    let has_tls = stream.secured().is_some();
+    let has_tls = stream.tls_state().is_some();
     // With these settings, the library sends no `SSLRequest`, and takes the channel binding from the stream.
     config.ssl_mode(SslMode::Require);
     config.ssl_negotiation(SslNegotiation::Direct);
@@ -146,7 +146,9 @@ struct NoHandshake;
 
 impl PostgresStream {
     fn new(stream: NetStream) -> PostgresStream {
-        let own = stream.secured().and_then(|tls| tls.peer_certificates()?.first());
+        let own = stream
+            .tls_state()
+            .and_then(|tls| tls.peer_certificates()?.first());
         PostgresStream {
             end_point: own.and_then(|own| end_point(own)),
             stream: AsyncIoAdapter::new(stream, ByteBuf::default()),

@@ -49,7 +49,7 @@ impl<L: Send + Sync + 'static> UpstreamCredentials<L> {
     /// Whether this client may use the credentials.
     #[must_use]
     pub(crate) fn allow(&self, client: &ClientIdentity<'_>) -> bool {
-        self.allow.as_ref().is_none_or(|allow| allow.fits(client))
+        self.allow.as_ref().is_none_or(|allow| allow.allows(client))
     }
 
     /// The clients that may use the credentials; `None` for all.

@@ -109,7 +109,7 @@ impl ClientTlsKeys {
             Err(invalid)
                 if !self.places.has(invalid.key) && (invalid.key != "ca_file" || self.ca_file.is_some()) =>
             {
-                reader.problem_at_value(above, "url", &invalid.what);
+                reader.problem_at_value(above, "url", &invalid.problem);
                 return None;
             }
             loaded => loaded,
@@ -281,7 +281,7 @@ pub(super) fn report_file_error<T>(
     loaded: Result<T, TlsFileError>,
 ) -> Option<T> {
     loaded
-        .map_err(|invalid| reader.problem_at_value(places, invalid.key, &invalid.what))
+        .map_err(|invalid| reader.problem_at_value(places, invalid.key, &invalid.problem))
         .ok()
 }
 

@@ -299,7 +299,7 @@ impl<P: Protocol> Gate<P> {
         let metrics = &context.metrics;
         let decisions = |rule: &str, mode: RuleMode| metrics.decisions(&listener.name, rule, mode.as_str());
         let by_rule = rules.terms().map(|rule| decisions(&rule.name, rule.mode));
-        let unmatched = (!rules.take_all()).then(|| decisions("", listener.mode));
+        let unmatched = (!rules.matches_all()).then(|| decisions("", listener.mode));
         let slots_before = before
             .first()
             .map(|before| (&before.listener.upstream, &before.slots));

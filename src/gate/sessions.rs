@@ -104,7 +104,7 @@ impl<S> OpenSessions<S> {
     /// Counts a write of a protocol without sessions.
     #[inline]
     pub(crate) fn open_write(&self) -> OpenWrite<'_> {
-        let count = self.writes.mine();
+        let count = self.writes.local();
         count.fetch_add(1, Ordering::Relaxed);
         OpenWrite(count)
     }

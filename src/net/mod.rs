@@ -98,7 +98,7 @@ impl NetStream {
 
     /// The state of TLS; `None` without TLS.
     #[must_use]
-    pub(crate) fn secured(&self) -> Option<&rustls::CommonState> {
+    pub(crate) fn tls_state(&self) -> Option<&rustls::CommonState> {
         match &self.io {
             StreamTransport::Tls(session) => Some(session.state()),
             StreamTransport::Tcp(_) | StreamTransport::Unix(_) => None,
@@ -108,7 +108,7 @@ impl NetStream {
     /// The names in the peer's certificate, which was verified; `None` if the peer has shown none.
     #[must_use]
     pub(crate) fn peer_names(&self) -> Option<ClientCert> {
-        let chain = self.secured()?.peer_certificates()?;
+        let chain = self.tls_state()?.peer_certificates()?;
         chain.first().map(tls::names)
     }
 
@@ -267,14 +267,14 @@ impl NetStream {
     /// Waits until the client has left, without reading what it has sent. A reset shows that at once. A client
     /// that has only half-closed may still wait for a response, so it counts as gone only after
     /// [`HALF_CLOSED_MAX`].
-    pub(crate) async fn left(&self) {
+    pub(crate) async fn wait_until_peer_leaves(&self) {
         let Some(socket) = self.tcp_socket() else {
             return pending().await;
         };
         // Unlike READABLE, these two interests don't become ready if only data has arrived.
         let ready = socket.ready(Interest::PRIORITY | Interest::ERROR).await;
         if ready.is_ok_and(|ready| !ready.is_error()) {
-            let _reset_meanwhile = tokio::time::timeout(HALF_CLOSED_MAX, self.broken()).await;
+            let _reset_meanwhile = tokio::time::timeout(HALF_CLOSED_MAX, self.wait_until_broken()).await;
         }
     }
 
@@ -286,7 +286,7 @@ impl NetStream {
 
     /// Waits until the connection is broken, for example by the peer's reset. An end of the peer's side does
     /// not count, and what the peer has sent is not read.
-    pub(crate) async fn broken(&self) {
+    pub(crate) async fn wait_until_broken(&self) {
         let Some(socket) = self.tcp_socket() else {
             return pending().await;
         };
@@ -310,9 +310,9 @@ impl NetStream {
     /// TLS record. The next write must begin with exactly these bytes, or nothing more can be sent on this
     /// connection.
     #[must_use]
-    pub(crate) fn sealed(&self) -> usize {
+    pub(crate) fn sealed_len(&self) -> usize {
         match &self.io {
-            StreamTransport::Tls(session) => session.sealed(),
+            StreamTransport::Tls(session) => session.sealed_len(),
             StreamTransport::Tcp(_) | StreamTransport::Unix(_) => 0,
         }
     }
@@ -374,9 +374,9 @@ impl NetStream {
 
     /// Marks the connection as idle between two requests, or as busy. Dropping an idle connection closes it
     /// gracefully, with `close_notify` under TLS.
-    pub(crate) fn rest(&mut self, resting: bool) {
+    pub(crate) fn set_idle(&mut self, resting: bool) {
         if let StreamTransport::Tls(session) = &mut self.io {
-            session.rest(resting);
+            session.set_idle(resting);
         }
     }
 
@@ -388,7 +388,7 @@ impl NetStream {
     }
 
     /// Undoes [`NetStream::reset_on_drop`]: from now on, dropping the stream closes it gracefully.
-    pub(crate) fn forgive(&self) {
+    pub(crate) fn close_on_drop(&self) {
         self.set_linger(None);
     }
 

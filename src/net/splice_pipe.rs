@@ -1,7 +1,7 @@
 //! Zero-copy forwarding between two plain TCP sockets, with splice(2) through a kernel pipe. The bytes of a long
 //! stream are then never copied into this process.
 //!
-//! Only [`SplicePipe::pour`] sends the bytes in the pipe. Dropping the pipe discards them, so the gate can still abort
+//! Only [`SplicePipe::drain_to`] sends the bytes in the pipe. Dropping the pipe discards them, so the gate can still abort
 //! a write whose token has become stale.
 
 use std::cell::RefCell;
@@ -68,7 +68,7 @@ impl SplicePipe {
     }
 
     /// Keeps the pipe for another stream of this thread, if it is empty.
-    pub(crate) fn give_back(self) {
+    pub(crate) fn recycle(self) {
         PIPE_POOL.with_borrow_mut(|spare| {
             if self.is_empty() && spare.len() < POOLED_PIPES_MAX {
                 spare.push(self);
@@ -114,7 +114,7 @@ impl SplicePipe {
     ///
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
-    pub(crate) fn pour(&mut self, to: &NetStream) -> io::Result<usize> {
+    pub(crate) fn drain_to(&mut self, to: &NetStream) -> io::Result<usize> {
         let socket = to.tcp_socket().ok_or(io::ErrorKind::Unsupported)?;
         let taken = ReceiveWindow::send(to.window.as_deref(), socket, self.buffered_len, |len| {
             try_splice(to, Interest::WRITABLE, |socket| {

@@ -140,8 +140,8 @@ impl TlsSession {
         Ok(taken)
     }
 
-    /// See [`super::NetStream::sealed`].
-    pub(crate) fn sealed(&self) -> usize {
+    /// See [`super::NetStream::sealed_len`].
+    pub(crate) fn sealed_len(&self) -> usize {
         self.sealed
     }
 
@@ -219,8 +219,8 @@ impl TlsSession {
         false
     }
 
-    /// See [`super::NetStream::rest`].
-    pub(crate) fn rest(&mut self, resting: bool) {
+    /// See [`super::NetStream::set_idle`].
+    pub(crate) fn set_idle(&mut self, resting: bool) {
         self.is_idle = resting;
     }
 

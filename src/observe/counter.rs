@@ -16,7 +16,7 @@ impl Atomic<u64> for PerThread<AtomicU64> {
     }
 
     fn inc_by(&self, n: u64) -> u64 {
-        self.mine().fetch_add(n, Ordering::Relaxed)
+        self.local().fetch_add(n, Ordering::Relaxed)
     }
 
     fn get(&self) -> u64 {

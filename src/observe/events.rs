@@ -175,7 +175,7 @@ impl EventBus {
         let event = GateEvent {
             sequence: state.next,
             at_ms: wall_ms(),
-            what: kind,
+            kind: kind,
             remarks: remarks.clone(),
         };
         state.kept.push_back(Arc::new(event));
@@ -335,7 +335,7 @@ mod tests {
         assert_eq!(received(&mut follower).len() as u32, REFUSALS_PER_SECOND_MAX);
         begin(None);
         assert_eq!(received(&mut follower).len(), 1);
-        let last = events.0.state.lock().kept.back().unwrap().what.clone();
+        let last = events.0.state.lock().kept.back().unwrap().kind.clone();
         assert_eq!(last, GateEventKind::LeftOut { refusals: 5 });
         refuse(&events);
         assert_eq!(received(&mut follower).len(), 1, "the next second has room");

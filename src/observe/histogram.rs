@@ -36,7 +36,7 @@ impl DurationHistogram {
     pub(crate) fn observe_many(&self, took: Duration, n: u64) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let at = BOUNDS_US.partition_point(|bound| *bound < us);
-        let cells = self.0.mine();
+        let cells = self.0.local();
         cells.buckets[at].fetch_add(n, Ordering::Relaxed);
         cells.sum_ns.fetch_add(
             u64::try_from(took.as_nanos()).unwrap_or(0).saturating_mul(n),

@@ -164,7 +164,7 @@ impl DecisionCounters {
 
     /// Counts a request that goes through without a token check. With `unfenced_write`, this also calls
     /// [`DecisionCounters::count_unfenced`].
-    pub(crate) fn count_free(&self, unfenced_write: bool) {
+    pub(crate) fn count_unchecked(&self, unfenced_write: bool) {
         self.count(RequestDecision::Passed);
         if unfenced_write {
             self.count_unfenced();

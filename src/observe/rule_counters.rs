@@ -57,11 +57,11 @@ impl RuleCounters {
 impl RuleCounts {
     #[inline]
     pub(super) fn add(&self, decision: RequestDecision, n: u64) {
-        self.0.mine().by_decision[decision as usize].fetch_add(n, Ordering::Relaxed);
+        self.0.local().by_decision[decision as usize].fetch_add(n, Ordering::Relaxed);
     }
 
     pub(super) fn add_unfenced(&self, n: u64) {
-        self.0.mine().unfenced_writes.fetch_add(n, Ordering::Relaxed);
+        self.0.local().unfenced_writes.fetch_add(n, Ordering::Relaxed);
     }
 
     pub(super) fn get(&self, decision: RequestDecision) -> u64 {

@@ -118,7 +118,7 @@ impl TlsMetrics {
 
 impl TlsFileMetrics {
     /// The files are in use now. `not_after` is when their certificate expires, in seconds since 1970.
-    pub fn taken(&self, not_after: Option<i64>) {
+    pub fn record_load(&self, not_after: Option<i64>) {
         self.successful.set(1);
         if let Some(not_after) = not_after {
             self.expiry.get_or_create(&self.labels).set(not_after);

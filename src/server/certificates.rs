@@ -50,7 +50,7 @@ impl SecretFileWatcher {
         let mut all = Vec::new();
         let mut add = |listener: &str, side, watched: Arc<dyn WatchedFiles>| {
             let metrics = metrics.tls.files(listener, side);
-            metrics.taken(watched.not_after());
+            metrics.record_load(watched.not_after());
             all.push(CertificateFiles {
                 listener: listener.into(),
                 side,
@@ -192,7 +192,7 @@ impl CertificateFiles {
         match self.watched.refresh() {
             RefreshOutcome::Same => {}
             RefreshOutcome::Taken => {
-                self.metrics.taken(self.watched.not_after());
+                self.metrics.record_load(self.watched.not_after());
                 tracing::info!(
                     listener,
                     side,

@@ -204,7 +204,7 @@ fn open_file(
         marks.load(name, mark.token)
     })?;
     drop(progress);
-    if let Some(complaint) = incomparable.complaint() {
+    if let Some(complaint) = incomparable.problem() {
         // This run has sent nothing, so the ledger keeps the earlier run's flag of a clean or unclean stop.
         ledger.close(found.clean)?;
         return Err(ServerError::UnfitMarks(complaint));

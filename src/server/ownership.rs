@@ -121,7 +121,7 @@ impl OwnershipFollower {
         ledger: &Arc<EtcdLedger>,
     ) -> Result<Option<OwnedMutexGuard<NamingSync>>, RecallError> {
         let mut retry = etcd_retry();
-        while ledger.over().is_none() {
+        while ledger.end_reason().is_none() {
             let marks = Arc::clone(ledger);
             let recall = move |naming: &mut NamingSync| naming.recall(&*marks);
             match run_blocking(Arc::clone(&self.naming).lock_owned().await, recall).await {
@@ -154,7 +154,7 @@ impl OwnershipFollower {
             marks.load(name, mark.token);
         }
         let fitting = incomparable
-            .complaint()
+            .problem()
             .map(ServerError::UnfitMarks)
             .map_or(Ok(()), Err);
         if let Err(failure) = fitting.and_then(|()| self.start_kill_timer(&ledger)) {

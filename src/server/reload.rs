@@ -227,7 +227,7 @@ pub(crate) fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), Rel
         }
         after = page.next;
         if after.is_none() {
-            return incomparable.complaint().map(ReloadError).map_or(Ok(()), Err);
+            return incomparable.problem().map(ReloadError).map_or(Ok(()), Err);
         }
     }
 }

@@ -90,7 +90,7 @@ fn the_metrics_of_the_alerts_and_the_board_exist() {
     metrics.owner.show();
     metrics.locks.record_result("s", None);
     metrics.tls.credentials_in_use("l").set(1);
-    metrics.tls.files("l", TlsSide::Clients).taken(Some(1));
+    metrics.tls.files("l", TlsSide::Clients).record_load(Some(1));
     let levels = GaugeLevels {
         in_flight: 0,
         in_doubt: 0,

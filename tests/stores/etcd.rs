@@ -212,7 +212,7 @@ fn an_instance_that_is_cut_off_is_no_owner_before_another_one_is() {
     assert!(matches!(first.next(), Some(OwnershipEvent::Lapsed)));
     path.set(Mode::Pass);
     first.ended();
-    assert!(owner.ledger.over().is_some());
+    assert!(owner.ledger.end_reason().is_some());
     assert!(owner.ledger.close(true).is_err());
     next.make(raise("a", 1)).unwrap();
     assert!(next.ledger.owned());

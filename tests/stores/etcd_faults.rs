@@ -76,7 +76,7 @@ fn a_leader_that_moves_ends_no_term() {
             .run(async move |mut client| client.move_leader(to).await);
         owner.insist(&raise("a", round + 1));
     }
-    assert!(owner.ledger.over().is_none());
+    assert!(owner.ledger.end_reason().is_none());
     owner.ledger.close(true).unwrap();
     assert!(
         instance
@@ -196,7 +196,11 @@ fn users_whose_login_expires_or_changes_are_logged_in_again() {
         wait_for("an expired login", || (Instant::now() > until).then_some(()));
         owner.insist(&raise("b", token));
     }
-    assert!(owner.ledger.over().is_none(), "{:?}", owner.ledger.over());
+    assert!(
+        owner.ledger.end_reason().is_none(),
+        "{:?}",
+        owner.ledger.end_reason()
+    );
     owner.ledger.close(true).unwrap();
     let mut wrong = with_login.clone();
     wrong.login = Some(EtcdLedgerLogin {

@@ -176,7 +176,7 @@ fn an_owner_writes_no_mark_into_an_older_copy() {
     scene.path.set(Mode::Pass);
     wait_for("the tenure's end", || {
         assert!(owner.make(raise("b", 1)).is_err());
-        owner.ledger.over()
+        owner.ledger.end_reason()
     });
     assert!(instance.ended().contains("older copy"));
     assert_eq!(scene.count("mark/"), 0);

@@ -28,7 +28,7 @@ fn an_etcd_that_is_unavailable_costs_next_to_nothing() {
     etcd.run(0);
     etcd.wait_until_ready();
     wait_for("a commit or an end", || {
-        (owner.make(raise("a", 1)).is_ok() || owner.ledger.over().is_some()).then_some(())
+        (owner.make(raise("a", 1)).is_ok() || owner.ledger.end_reason().is_some()).then_some(())
     });
 }
 

@@ -209,7 +209,7 @@ fn step(world: &World, wait_limit: &WaitLimit, random: &mut Random) {
             max_step: None,
         })
         .collect();
-    let flight = match world.keeper.quick(&asks, true) {
+    let flight = match world.keeper.try_admit(&asks, true) {
         Some(flight) => flight,
         None => match admit_blocking(&world.keeper, &asks, wait_limit, Duration::from_millis(20)) {
             Some(Ok(admitted)) => admitted.flight,
@@ -218,7 +218,7 @@ fn step(world: &World, wait_limit: &WaitLimit, random: &mut Random) {
     };
     if random.below(3) == 0
         && let [ask] = &asks[..]
-        && let Some(another) = world.keeper.quick_one(ask, true, Some(&flight))
+        && let Some(another) = world.keeper.try_admit_one(ask, true, Some(&flight))
     {
         finish_flight(
             world,
@@ -378,7 +378,10 @@ fn what_is_refused_as_overloaded_raises_nothing() {
         matches!(refused, Some(Err(AdmissionError::Overloaded))),
         "{refused:?}"
     );
-    assert!(keeper.quick(&[ask(1)], true).is_some(), "1 is still the highest");
+    assert!(
+        keeper.try_admit(&[ask(1)], true).is_some(),
+        "1 is still the highest"
+    );
 }
 
 #[test]
@@ -401,7 +404,7 @@ fn writes_without_a_token_leave_no_trace_of_a_resource() {
             max_step: None,
         }];
         let mut flight = match n % 2 {
-            0 => keeper.quick(&ask, true).expect("the resource has no mark"),
+            0 => keeper.try_admit(&ask, true).expect("the resource has no mark"),
             _ => match admit_blocking(&keeper, &ask, &wait_limit, Duration::from_secs(5)) {
                 Some(Ok(admitted)) => admitted.flight,
                 refused => panic!("it passes: {refused:?}"),
@@ -420,15 +423,19 @@ fn a_raise_waits_for_a_write_without_a_token_that_nothing_held_up() {
         claim: Claim::Without { until_fenced: true },
         ..ask_for_orders(1)[0]
     }];
-    let mut committed = keeper.quick(&without, true).expect("the resource has no mark");
-    let mut late = keeper.quick(&without, true).expect("the resource has no mark");
+    let mut committed = keeper
+        .try_admit(&without, true)
+        .expect("the resource has no mark");
+    let mut late = keeper
+        .try_admit(&without, true)
+        .expect("the resource has no mark");
     committed.commit().unwrap();
     let (wait_limit, asks) = (WaitLimit::new(8), ask_for_orders(1));
     let waker = Waker::from(Arc::new(WakeCounter::default()));
     let mut raising = keeper.admit(&asks, &wait_limit, true, CLIENT);
     assert!(raising.poll(&mut Context::from_waker(&waker)).is_pending());
     assert!(
-        keeper.quick(&without, true).is_none(),
+        keeper.try_admit(&without, true).is_none(),
         "writes without a token are refused as soon as a token was seen"
     );
     assert!(late.commit().is_err(), "it had not committed");
@@ -438,7 +445,7 @@ fn a_raise_waits_for_a_write_without_a_token_that_nothing_held_up() {
     assert!(matches!(raised, Some(Ok(_))), "{raised:?}");
     // The fence enters the index when one of its users leaves. The ledger's thread may not have left yet.
     drop(raised);
-    assert!(keeper.quick(&asks, true).is_some());
+    assert!(keeper.try_admit(&asks, true).is_some());
 }
 
 #[test]
@@ -456,14 +463,14 @@ fn a_write_without_a_token_is_cut_by_a_raise_that_it_has_slept_through() {
     }];
     let cx = &mut Context::from_waker(Waker::noop());
     for token in 1..=2 {
-        let flights = [keeper.quick(&without, true).unwrap(), admit(&without)];
+        let flights = [keeper.try_admit(&without, true).unwrap(), admit(&without)];
         let mut session = SessionWatch::of(&flights[0]);
         drop(admit(&ask_for_orders(token)));
         assert_eq!(session.poll_cut(cx), Poll::Ready(FlightCut::Fenced { index: 0 }));
         for mut flight in flights {
             assert!(!flight.is_current() && flight.watch().poll_shut(cx).is_ready());
             assert_eq!(flight.commit(), Err(FlightCut::Fenced { index: 0 }));
-            let mut next = keeper.quick_one(&without[0], true, Some(&flight)).unwrap();
+            let mut next = keeper.try_admit_one(&without[0], true, Some(&flight)).unwrap();
             next.commit().unwrap();
             next.settle();
         }
@@ -481,7 +488,7 @@ fn another_flight_of_a_fence_is_what_a_new_request_would_get() {
         };
     let first = raise(&ask_for_orders(1));
     let mut second = keeper
-        .quick_one(&ask_for_orders(1)[0], true, Some(&first))
+        .try_admit_one(&ask_for_orders(1)[0], true, Some(&first))
         .expect("1 is the mark");
     second.commit().unwrap();
     assert_eq!(keeper.in_flight(), 2);
@@ -492,7 +499,7 @@ fn another_flight_of_a_fence_is_what_a_new_request_would_get() {
         raising.poll(&mut Context::from_waker(&waker)).is_pending(),
         "the raise waits for the second flight"
     );
-    let again = || keeper.quick_one(&ask_for_orders(1)[0], true, Some(&first));
+    let again = || keeper.try_admit_one(&ask_for_orders(1)[0], true, Some(&first));
     assert!(again().is_none(), "a raise is under way");
     drop(raising);
     second.settle();
@@ -510,11 +517,11 @@ fn another_flight_of_a_fence_is_what_a_new_request_would_get() {
     ];
     let several = raise(&both);
     let read = keeper
-        .quick_one(&ask_for_orders(2)[0], false, None)
+        .try_admit_one(&ask_for_orders(2)[0], false, None)
         .expect("2 is the mark");
     for before in [&several, &read, &Flight::unfenced()] {
         let mut found = keeper
-            .quick_one(&ask_for_orders(2)[0], true, Some(before))
+            .try_admit_one(&ask_for_orders(2)[0], true, Some(before))
             .expect("2 is the mark");
         found.commit().unwrap();
         assert!(found.is_fenced_write());
@@ -527,7 +534,7 @@ fn a_read_holds_up_nobody_and_leaves_nothing() {
     let keeper = new_keeper();
     let wait_limit = WaitLimit::new(8);
     assert!(
-        keeper.quick(&ask_for_orders(1), false).is_none(),
+        keeper.try_admit(&ask_for_orders(1), false).is_none(),
         "a read raises too"
     );
     assert_eq!(keeper.fences(), 0);
@@ -536,8 +543,10 @@ fn a_read_holds_up_nobody_and_leaves_nothing() {
         panic!("there is no higher token");
     };
     drop(admitted);
-    let mut read = keeper.quick(&ask_for_orders(1), false).expect("1 is the mark");
-    assert!(keeper.quick(&ask_for_orders(0), false).is_none());
+    let mut read = keeper
+        .try_admit(&ask_for_orders(1), false)
+        .expect("1 is the mark");
+    assert!(keeper.try_admit(&ask_for_orders(0), false).is_none());
     read.commit().unwrap();
     assert!(!read.is_fenced_write() && !read.is_committed());
     assert_eq!(keeper.in_flight(), 0);
@@ -546,7 +555,7 @@ fn a_read_holds_up_nobody_and_leaves_nothing() {
         panic!("a raise doesn't wait for a read");
     };
     drop(admitted);
-    assert!(keeper.quick(&ask_for_orders(1), false).is_none());
+    assert!(keeper.try_admit(&ask_for_orders(1), false).is_none());
     drop(read);
     assert_eq!(keeper.in_doubt(), 0);
 }
@@ -588,10 +597,10 @@ fn a_request_that_leaves_late_takes_nobody_elses_place() {
     let mut admission = keeper.admit(&asks, &wait_limit, true, CLIENT);
     assert!(admission.poll(&mut Context::from_waker(&waker)).is_pending());
     // The mark is durable and the fence is at rest before the first request is polled again.
-    while first.0.load(Ordering::SeqCst) == 0 || keeper.quick(&ask(1), true).is_none() {
+    while first.0.load(Ordering::SeqCst) == 0 || keeper.try_admit(&ask(1), true).is_none() {
         thread::yield_now();
     }
-    let upload = keeper.quick(&ask(1), true).expect("1 is the mark");
+    let upload = keeper.try_admit(&ask(1), true).expect("1 is the mark");
     let (wakes, mut watch) = (Arc::new(WakeCounter::default()), upload.watch());
     let waker = Waker::from(Arc::clone(&wakes));
     assert!(watch.poll_shut(&mut Context::from_waker(&waker)).is_pending());
@@ -676,7 +685,7 @@ fn without_ownership_nothing_is_admitted_and_nothing_raised() {
         Some(Ok(_))
     ));
     owned.store(false, Ordering::SeqCst);
-    assert!(keeper.quick(&ask_for_orders(1), true).is_none());
+    assert!(keeper.try_admit(&ask_for_orders(1), true).is_none());
     let refused = admit_blocking(&keeper, &ask_for_orders(2), &wait_limit, TIMEOUT);
     assert!(
         matches!(refused, Some(Err(AdmissionError::NotOwner))),
@@ -684,7 +693,7 @@ fn without_ownership_nothing_is_admitted_and_nothing_raised() {
     );
     owned.store(true, Ordering::SeqCst);
     assert!(
-        keeper.quick(&ask_for_orders(1), true).is_some(),
+        keeper.try_admit(&ask_for_orders(1), true).is_some(),
         "the refused request didn't raise the mark to 2"
     );
 }
@@ -697,9 +706,9 @@ fn what_began_before_an_expiry_is_over_with_it_although_the_ownership_is_regaine
         admit_blocking(&keeper, &ask_for_orders(1), &wait_limit, TIMEOUT),
         Some(Ok(_))
     ));
-    let mut upload = keeper.quick(&ask_for_orders(1), true).unwrap();
+    let mut upload = keeper.try_admit(&ask_for_orders(1), true).unwrap();
     let mut sent = keeper
-        .quick(&ask_for_orders(1), true)
+        .try_admit(&ask_for_orders(1), true)
         .unwrap()
         .settles_after(Duration::from_secs(2));
     sent.commit().unwrap();
@@ -753,11 +762,11 @@ fn a_keeper_that_has_left_its_membership_lets_nothing_through() {
         admit_blocking(&keeper, &ask_for_orders(1), &wait_limit, TIMEOUT),
         Some(Ok(_))
     ));
-    let mut upload = keeper.quick(&ask_for_orders(1), true).unwrap();
+    let mut upload = keeper.try_admit(&ask_for_orders(1), true).unwrap();
     current_keeper.replace(Keeper::vacant(Arc::new(Metrics::new())));
     assert_eq!(upload.commit(), Err(FlightCut::NotOwner));
     let vacant = current_keeper.get();
-    assert!(!vacant.is_owner() && vacant.quick(&ask_for_orders(1), true).is_none());
+    assert!(!vacant.is_owner() && vacant.try_admit(&ask_for_orders(1), true).is_none());
     assert!(matches!(
         admit_blocking(&vacant, &ask_for_orders(1), &wait_limit, TIMEOUT),
         Some(Err(AdmissionError::NotOwner))

@@ -188,7 +188,7 @@ fn write(ledger: &EtcdLedger, changes: &[MarkChange]) -> Result<(), LedgerError>
     let progress = ProgressLine::start("saving the marks", Some(raises.len()));
     for part in raises.chunks(BATCH_MAX) {
         while let Err(error) = submit(ledger, part) {
-            if ledger.over().is_some() || Instant::now() > deadline {
+            if ledger.end_reason().is_some() || Instant::now() > deadline {
                 return Err(error);
             }
             std::thread::sleep(Backoff::jittered(RETRY_PAUSE));

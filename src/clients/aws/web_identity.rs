@@ -45,7 +45,7 @@ impl WebIdentity {
         let files = tokio::task::spawn_blocking(move || (own.token(), own.tls())).await;
         let (token, tls) = files.map_err(|error| FetchKeysError::Unreachable(error.into()))?;
         let token = token?;
-        let tls = tls.map_err(|invalid| FetchKeysError::Authorities(invalid.what))?;
+        let tls = tls.map_err(|invalid| FetchKeysError::Authorities(invalid.problem))?;
         let response = timeout(RESPONSE_TIMEOUT, self.call_sts(&token, tls)).await;
         let response = response.map_err(|_late| FetchKeysError::TimedOut(RESPONSE_TIMEOUT))?;
         read(&response.map_err(FetchKeysError::Unreachable)?, token.reveal())

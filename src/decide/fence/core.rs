@@ -167,7 +167,7 @@ impl FenceCore {
     /// Checks `max_step`. If `claim` would raise the fence by more than that, returns the token that it would raise
     /// from. The first token of a resource may have any size. Changes nothing.
     #[must_use]
-    pub(crate) fn leaps(&self, claim: Claim, max_step: Option<u64>) -> Option<Token> {
+    pub(crate) fn exceeds_max_step(&self, claim: Claim, max_step: Option<u64>) -> Option<Token> {
         let (Claim::Token(token), Some(max_step)) = (claim, max_step) else {
             return None;
         };
@@ -338,7 +338,7 @@ impl FenceCore {
     }
 
     /// Takes the mark that a join has read from the ledger. The fence must be unjoined.
-    pub(crate) fn learn(&mut self, fast_path: &FastPath, mark: Option<Token>, is_joined: bool) {
+    pub(crate) fn load_mark(&mut self, fast_path: &FastPath, mark: Option<Token>, is_joined: bool) {
         assert!(self.is_unjoined(fast_path), "only an unjoined fence joins");
         self.mark = mark;
         self.highest = mark;

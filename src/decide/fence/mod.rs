@@ -40,7 +40,7 @@ pub struct LockedFence<'a> {
     /// The fence's core.
     pub core: &'a mut FenceCore,
     /// The fence's fast path.
-    pub door: &'a FastPath,
+    pub fast_path: &'a FastPath,
     /// What the request presents.
     pub claim: Claim,
     /// The largest step by which the request may raise the fence; `None` for no limit.
@@ -114,7 +114,7 @@ pub fn arrive(
             }
             ClaimComparison::Raise => raises = true,
         }
-        let highest = party.core.leaps(party.claim, party.max_step);
+        let highest = party.core.exceeds_max_step(party.claim, party.max_step);
         step_too_large =
             step_too_large.or(highest.map(|highest| ArrivalDecision::StepTooLarge { index, highest }));
     }
@@ -131,7 +131,7 @@ pub fn arrive(
     for (index, party) in fences.iter_mut().enumerate() {
         if let (ClaimComparison::Raise, Claim::Token(token)) = (party.core.compare(party.claim), party.claim)
         {
-            party.effects = party.core.raise(party.door, token, now, not_before(index));
+            party.effects = party.core.raise(party.fast_path, token, now, not_before(index));
         }
     }
     if unstored {
@@ -162,7 +162,7 @@ mod tests {
         fn party(&mut self, token: u128, max_step: Option<u64>) -> LockedFence<'_> {
             LockedFence {
                 core: &mut self.core,
-                door: &self.fast_path,
+                fast_path: &self.fast_path,
                 claim: Claim::Token(Token(token)),
                 max_step,
                 effects: FenceEffects::default(),

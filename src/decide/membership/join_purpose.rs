@@ -66,10 +66,10 @@ impl JoinPurpose {
     /// The transaction of the join. `has_passed` says that the mark in the last response doesn't refuse the request.
     pub(super) fn txn_ops(&self, has_passed: bool, context: &PlanContext<'_>) -> Vec<PlannedOp> {
         let (branches, otherwise) = match has_passed || self.claim == JoinPurpose::ANY.claim {
-            true => (self.raise_branches(context), vec![PlannedOp::Use]),
+            true => (self.raise_branches(context), vec![PlannedOp::PutUsage]),
             false => (
                 [self.raise_branches(context), self.pass_branches(context)].concat(),
-                vec![PlannedOp::Unuse],
+                vec![PlannedOp::DeleteUsage],
             ),
         };
         #[cfg(fence_mistakes)]
@@ -80,11 +80,11 @@ impl JoinPurpose {
         let first_that_holds = branches.into_iter().rfold(otherwise, |otherwise, (tests, then)| {
             vec![PlannedOp::If(tests, then, otherwise)]
         });
-        let has_no_pending_change = vec![TxnCondition::WantIs(Revision(0))];
+        let has_no_pending_change = vec![TxnCondition::PendingChangeIs(Revision(0))];
         vec![PlannedOp::If(
             has_no_pending_change,
             first_that_holds,
-            vec![PlannedOp::Unuse],
+            vec![PlannedOp::DeleteUsage],
         )]
     }
 
@@ -96,7 +96,7 @@ impl JoinPurpose {
         };
         let is_higher =
             TxnCondition::MarkBetween(level.format, self.lowest_mark_for(level.token), level.token);
-        let raise = vec![PlannedOp::Use, PlannedOp::Mark(level)];
+        let raise = vec![PlannedOp::PutUsage, PlannedOp::Mark(level)];
         let mut branches = Vec::new();
         if !context.is_held {
             branches.push((vec![TxnCondition::NoOthers, is_higher], raise.clone()));
@@ -106,7 +106,10 @@ impl JoinPurpose {
         }
         branches.push((
             vec![is_higher],
-            vec![PlannedOp::Want(PendingChange::Raise(level)), PlannedOp::Unuse],
+            vec![
+                PlannedOp::PutPendingChange(PendingChange::Raise(level)),
+                PlannedOp::DeleteUsage,
+            ],
         ));
         branches
     }
@@ -117,12 +120,12 @@ impl JoinPurpose {
         if let Claim::Token(token) = self.claim {
             let above = Token(token.0.saturating_add(1));
             let is_in_reach = TxnCondition::MarkBetween(self.format, self.lowest_mark_for(token), above);
-            branches.push((vec![is_in_reach], vec![PlannedOp::Use]));
+            branches.push((vec![is_in_reach], vec![PlannedOp::PutUsage]));
         }
         // A proposed token has its own branch for a resource without a mark. Each further branch would cost the
         // ledger time at every raise.
         if self.proposed_token.is_none() && !self.is_refused_by(context.floor) {
-            branches.push((HAS_NO_MARK.to_vec(), vec![PlannedOp::Use]));
+            branches.push((HAS_NO_MARK.to_vec(), vec![PlannedOp::PutUsage]));
         }
         branches
     }

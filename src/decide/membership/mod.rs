@@ -71,7 +71,7 @@ pub(crate) struct ResourceView {
     /// The mark, and the revision that wrote it.
     pub(crate) mark: Option<(MarkLevel, Revision)>,
     /// The pending change, and the revision that wrote it.
-    pub(crate) want: Option<(PendingChange, Revision)>,
+    pub(crate) pending: Option<(PendingChange, Revision)>,
     /// The other gates that use the resource.
     pub(crate) others: Vec<GateId>,
     /// Whether this gate has a usage record for the resource.
@@ -82,7 +82,7 @@ pub(crate) struct ResourceView {
 #[derive(Clone, Copy)]
 pub(crate) struct PlanContext<'a> {
     /// This gate.
-    pub(crate) me: GateId,
+    pub(crate) own_id: GateId,
     /// The resource's floor: its lowest valid token if it has no mark, because marks can be forgotten.
     pub(crate) floor: Option<Token>,
     /// Whether all changes of marks must wait, because an earlier run without usage records may still write anywhere.

@@ -20,7 +20,7 @@ pub(crate) enum TxnCondition {
     /// condition may also fail if the ledger can't compare the mark.
     MarkBetween(TokenFormat, Token, Token),
     /// The pending change has this revision.
-    WantIs(Revision),
+    PendingChangeIs(Revision),
     /// No other gate uses the resource.
     NoOthers,
     /// No floor has changed since [`super::PlanContext::floor`] was read. A floor is the lowest valid token of the
@@ -34,9 +34,9 @@ pub(crate) enum PlannedOp {
     /// Runs the first list of operations if all conditions hold, and the second list otherwise.
     If(Vec<TxnCondition>, Vec<PlannedOp>, Vec<PlannedOp>),
     /// Writes this gate's usage record for the resource.
-    Use,
+    PutUsage,
     /// Deletes this gate's usage record.
-    Unuse,
+    DeleteUsage,
     /// Deletes the usage record of a gate that has ended.
     Clear(GateId),
     /// Writes the mark: its token, its format, and whether a known holder has that token.
@@ -44,7 +44,7 @@ pub(crate) enum PlannedOp {
     /// Adds this gate's reset to the audit trail. The whole transaction fails if that is not possible.
     Audit,
     /// Writes the pending change.
-    Want(PendingChange),
+    PutPendingChange(PendingChange),
     /// Deletes the pending change.
-    Unwant,
+    DeletePendingChange,
 }

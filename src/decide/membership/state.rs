@@ -4,7 +4,7 @@
 //! A gate *joins* a resource by writing a usage record, and *leaves* by deleting it. A new mark, from a higher token (a
 //! *raise*) or an operator's reset, is stored as a *pending change* until all other gates have *drained* (finished
 //! their older writes) and left. The *fence*, this gate's own state of the resource, sets a goal, such as to join.
-//! [`Membership::plan`] then gives the next transaction, and [`Membership::see`] takes the ledger's response.
+//! [`Membership::plan`] then gives the next transaction, and [`Membership::on_view`] takes the ledger's response.
 //!
 //! A plan is based on the latest [`ResourceView`] of the ledger, which may be outdated. So each write has conditions for all
 //! facts that it relies on, and each response brings a new view.
@@ -49,7 +49,7 @@ pub(crate) struct JoinResult {
     /// The mark.
     pub(crate) mark: Option<MarkLevel>,
     /// The pending change that has kept the gate from joining.
-    pub(crate) want: Option<PendingChange>,
+    pub(crate) pending: Option<PendingChange>,
 }
 
 /// What the gate has to do next for a resource.
@@ -168,14 +168,14 @@ impl Membership {
     }
 
     /// Takes the notification of a pending change. Returns true if the fence has to be notified too.
-    pub(crate) fn hear(&mut self, pending: PendingChange, revision: Revision) -> bool {
+    pub(crate) fn on_pending_change(&mut self, pending: PendingChange, revision: Revision) -> bool {
         let known = [
             self.view.mark.map(|mark| mark.1),
-            self.view.want.map(|pending| pending.1),
+            self.view.pending.map(|pending| pending.1),
         ];
         let is_newer = known.into_iter().flatten().all(|known| known < revision);
         if is_newer {
-            self.view.want = Some((pending, revision));
+            self.view.pending = Some((pending, revision));
         }
         is_newer && matches!(self.goal, MembershipGoal::Joined | MembershipGoal::Conclude)
     }
@@ -226,7 +226,7 @@ impl Membership {
         }
     }
 
-    /// The next step. The goal must not change between this call and [`Membership::see`].
+    /// The next step. The goal must not change between this call and [`Membership::on_view`].
     #[must_use]
     pub(crate) fn plan(&self, context: &PlanContext<'_>) -> PlannedStep {
         match self.goal {
@@ -234,7 +234,7 @@ impl Membership {
             MembershipGoal::Join(purpose) => PlannedStep::Do(purpose.txn_ops(false, context)),
             MembershipGoal::ForceJoin(purpose) => PlannedStep::Do(purpose.txn_ops(true, context)),
             MembershipGoal::Leave => {
-                PlannedStep::Do(vec![self.hand_over_op(context).unwrap_or(PlannedOp::Unuse)])
+                PlannedStep::Do(vec![self.hand_over_op(context).unwrap_or(PlannedOp::DeleteUsage)])
             }
             MembershipGoal::Joined => self
                 .publish_op(context)
@@ -246,28 +246,29 @@ impl Membership {
     /// The operation that finishes another gate's raise while this gate leaves. No gate watches usage records, so the
     /// other gate would not notice if this gate only deleted its record.
     fn hand_over_op(&self, context: &PlanContext<'_>) -> Option<PlannedOp> {
-        let is_awaited = self.own.is_none() && matches!(self.view.want, Some((PendingChange::Raise(_), _)));
+        let is_awaited =
+            self.own.is_none() && matches!(self.view.pending, Some((PendingChange::Raise(_), _)));
         let finish = self.finish_ops(context).filter(|_| is_awaited)?;
         let tests = [self.view_unchanged(), vec![TxnCondition::NoOthers]].concat();
-        Some(PlannedOp::If(tests, finish, vec![PlannedOp::Unuse]))
+        Some(PlannedOp::If(tests, finish, vec![PlannedOp::DeleteUsage]))
     }
 
     /// The operation that deletes the usage record, or writes it again if another gate has finished this gate's raise.
     fn wait_op(&self) -> PlannedOp {
         let Some(LocalChange::Raise(own)) = self.own.filter(|_| self.is_pending) else {
-            return PlannedOp::Unuse;
+            return PlannedOp::DeleteUsage;
         };
         let is_mark = TxnCondition::MarkBetween(own.format, own.token, Token(own.token.0.saturating_add(1)));
         PlannedOp::If(
-            vec![TxnCondition::WantIs(Revision(0)), is_mark],
-            vec![PlannedOp::Use],
-            vec![PlannedOp::Unuse],
+            vec![TxnCondition::PendingChangeIs(Revision(0)), is_mark],
+            vec![PlannedOp::PutUsage],
+            vec![PlannedOp::DeleteUsage],
         )
     }
 
     fn plan_conclusion(&self, context: &PlanContext<'_>) -> PlannedStep {
         let ResourceView {
-            want: pending,
+            pending,
             others,
             ..
         } = &self.view;
@@ -275,8 +276,8 @@ impl Membership {
             && (context.is_retired)(by)
         {
             return PlannedStep::Do(vec![PlannedOp::If(
-                vec![TxnCondition::WantIs(revision)],
-                vec![PlannedOp::Unwant],
+                vec![TxnCondition::PendingChangeIs(revision)],
+                vec![PlannedOp::DeletePendingChange],
                 Vec::new(),
             )]);
         }
@@ -302,14 +303,14 @@ impl Membership {
     /// The operations that finish the change. They may only run if the view still holds and no other gate uses the resource.
     fn finish_ops(&self, context: &PlanContext<'_>) -> Option<Vec<PlannedOp>> {
         let own = self.own_raise(context);
-        match self.view.want.map(|pending| pending.0) {
+        match self.view.pending.map(|pending| pending.0) {
             _ if context.is_held => None,
-            Some(PendingChange::Reset(level, by)) => (by == context.me && self.is_pending).then(|| {
+            Some(PendingChange::Reset(level, by)) => (by == context.own_id && self.is_pending).then(|| {
                 vec![
                     PlannedOp::Mark(level),
                     PlannedOp::Audit,
-                    PlannedOp::Unwant,
-                    PlannedOp::Unuse,
+                    PlannedOp::DeletePendingChange,
+                    PlannedOp::DeleteUsage,
                 ]
             }),
             _ if self.has_undropped_reset() && !self.is_pending => None,
@@ -318,11 +319,19 @@ impl Membership {
                 let leads =
                     |own: &MarkLevel| own.token == level.token || own.token > level.token && !self.is_pending;
                 Some(match own.filter(leads) {
-                    Some(own) => vec![PlannedOp::Mark(own), PlannedOp::Unwant, PlannedOp::Use],
-                    None => vec![PlannedOp::Mark(level), PlannedOp::Unwant, PlannedOp::Unuse],
+                    Some(own) => vec![
+                        PlannedOp::Mark(own),
+                        PlannedOp::DeletePendingChange,
+                        PlannedOp::PutUsage,
+                    ],
+                    None => vec![
+                        PlannedOp::Mark(level),
+                        PlannedOp::DeletePendingChange,
+                        PlannedOp::DeleteUsage,
+                    ],
                 })
             }
-            None => (!self.is_pending).then_some(vec![PlannedOp::Mark(own?), PlannedOp::Use]),
+            None => (!self.is_pending).then_some(vec![PlannedOp::Mark(own?), PlannedOp::PutUsage]),
         }
     }
 
@@ -330,7 +339,7 @@ impl Membership {
     fn publish_op(&self, context: &PlanContext<'_>) -> Option<PlannedOp> {
         let pending = match (
             self.own.filter(|_| !self.is_pending)?,
-            self.view.want.map(|pending| pending.0),
+            self.view.pending.map(|pending| pending.0),
         ) {
             (_, Some(PendingChange::Reset(..))) => return None,
             (LocalChange::Reset(_), _)
@@ -340,7 +349,7 @@ impl Membership {
             {
                 return None;
             }
-            (LocalChange::Reset(level), _) => PendingChange::Reset(level, context.me),
+            (LocalChange::Reset(level), _) => PendingChange::Reset(level, context.own_id),
             (LocalChange::Raise(own), Some(PendingChange::Raise(level))) if own.token <= level.token => {
                 return None;
             }
@@ -348,7 +357,7 @@ impl Membership {
         };
         Some(PlannedOp::If(
             self.view_unchanged(),
-            vec![PlannedOp::Want(pending)],
+            vec![PlannedOp::PutPendingChange(pending)],
             Vec::new(),
         ))
     }
@@ -374,11 +383,13 @@ impl Membership {
     /// The conditions under which the ledger still has the mark and the pending change of the view.
     fn view_unchanged(&self) -> Vec<TxnCondition> {
         let ResourceView {
-            mark, want: pending, ..
+            mark,
+            pending,
+            ..
         } = self.view;
         let mut tests = vec![
             TxnCondition::MarkIs(mark.map_or(Revision(0), |mark| mark.1)),
-            TxnCondition::WantIs(pending.map_or(Revision(0), |pending| pending.1)),
+            TxnCondition::PendingChangeIs(pending.map_or(Revision(0), |pending| pending.1)),
         ];
         tests.extend(mark.is_none().then_some(TxnCondition::FloorsAreKnown));
         tests
@@ -386,12 +397,12 @@ impl Membership {
 
     /// Takes the view after the planned transaction, or a later view if the plan was to wait. Returns the result for
     /// the fence, if there is one now.
-    pub(crate) fn see(&mut self, view: ResourceView, context: &PlanContext<'_>) -> Option<JoinResult> {
+    pub(crate) fn on_view(&mut self, view: ResourceView, context: &PlanContext<'_>) -> Option<JoinResult> {
         self.view = view;
         self.is_view_outdated = false;
         let ResourceView {
             mark,
-            want: pending,
+            pending,
             is_user,
             ..
         } = self.view;
@@ -402,7 +413,7 @@ impl Membership {
             // A reset drops the raises that it finds.
             (Some(LocalChange::Raise(_)), Some(PendingChange::Reset(..))) => true,
             (Some(LocalChange::Reset(own)), Some(pending)) => {
-                pending == PendingChange::Reset(own, context.me)
+                pending == PendingChange::Reset(own, context.own_id)
             }
             (None, _) | (_, None) => false,
         };
@@ -447,7 +458,7 @@ impl Membership {
         Some(JoinResult {
             is_joined,
             mark,
-            want: pending,
+            pending,
         })
     }
 

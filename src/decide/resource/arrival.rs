@@ -173,7 +173,7 @@ fn parts_to_confirm<O, C>(parts: &[ArrivalPart<'_, O, C>]) -> Vec<usize> {
         let core = &part.transition.machine.core;
         let is_new_holder = match core.compare(claim) {
             ClaimComparison::Stale { .. } | ClaimComparison::Missing => return Vec::new(),
-            ClaimComparison::Raise if core.leaps(claim, max_step).is_some() => return Vec::new(),
+            ClaimComparison::Raise if core.exceeds_max_step(claim, max_step).is_some() => return Vec::new(),
             ClaimComparison::Raise => true,
             ClaimComparison::Equal | ClaimComparison::Pending => part.transition.fast_path.is_vacant(),
         };
@@ -235,7 +235,7 @@ impl<O, C> ArrivalPart<'_, O, C> {
     fn as_locked_fence(&mut self) -> LockedFence<'_> {
         LockedFence {
             core: &mut self.transition.machine.core,
-            door: self.transition.fast_path,
+            fast_path: self.transition.fast_path,
             claim: self.purpose.claim,
             max_step: self.purpose.max_step,
             effects: FenceEffects::default(),

@@ -190,7 +190,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
             join_result: JoinResult {
                 is_joined: true,
                 mark: Some(mark),
-                want: None,
+                pending: None,
             },
             has_dropped_reset: false,
         }

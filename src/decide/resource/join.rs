@@ -81,7 +81,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
     fn open_with_known_mark(&mut self) {
         let mark = self.machine.core.mark();
         self.machine.is_joined_without_mark = mark.is_none();
-        self.machine.core.learn(self.fast_path, mark, true);
+        self.machine.core.load_mark(self.fast_path, mark, true);
     }
 
     /// Applies a shared ledger's reply. Takes the origin out of `request` if the join has used the proposed token.
@@ -95,9 +95,9 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         self.apply_join_result(join_result, has_raised);
         self.machine
             .core
-            .learn(self.fast_path, mark, join_result.is_joined);
+            .load_mark(self.fast_path, mark, join_result.is_joined);
         let mut effects = FenceEffects::default();
-        if let Some(pending_change) = join_result.want {
+        if let Some(pending_change) = join_result.pending {
             effects = self.follow(pending_change, now);
         } else if !join_result.is_joined {
             self.cache_mark(join_result, request.purpose.format, reply.asked_at);
@@ -160,7 +160,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         };
         let core = &self.machine.core;
         let is_raise = core.compare(purpose.claim) == ClaimComparison::Raise
-            && core.leaps(purpose.claim, purpose.max_step).is_none();
+            && core.exceeds_max_step(purpose.claim, purpose.max_step).is_none();
         if self.is_unjoined() || !is_raise || self.floor_refusal(purpose, 0).is_some() {
             return;
         }

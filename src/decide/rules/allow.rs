@@ -55,11 +55,11 @@ enum CertNameKind {
 impl ClientAllowlist {
     /// Whether this client may present tokens.
     #[must_use]
-    pub(crate) fn fits(&self, from: &ClientIdentity<'_>) -> bool {
+    pub(crate) fn allows(&self, from: &ClientIdentity<'_>) -> bool {
         let known = self
             .client_cert
             .as_ref()
-            .is_none_or(|pattern| from.cert.is_some_and(|cert| pattern.fits(cert)));
+            .is_none_or(|pattern| from.cert.is_some_and(|cert| pattern.matches(cert)));
         known && self.fits_address(from.ip)
     }
 
@@ -106,7 +106,7 @@ impl CertPattern {
 
     /// Whether one of the certificate's names fits.
     #[must_use]
-    pub(crate) fn fits(&self, cert: &ClientCert) -> bool {
+    pub(crate) fn matches(&self, cert: &ClientCert) -> bool {
         match self.name {
             CertNameKind::Common => cert
                 .common_name
@@ -150,12 +150,16 @@ mod tests {
             ("CN=*", "", true),
         ] {
             let read = CertPattern::parse(pattern).unwrap();
-            assert_eq!(read.fits(&cert(name)), takes, "{pattern} {name}");
+            assert_eq!(read.matches(&cert(name)), takes, "{pattern} {name}");
         }
-        let dns = |text| CertPattern::parse(text).unwrap().fits(&cert("x"));
+        let dns = |text| CertPattern::parse(text).unwrap().matches(&cert("x"));
         assert!(dns("SAN=DNS:*.orders.EXAMPLE") && !dns("SAN=DNS:orders.example"));
         assert!(dns("SAN=URI:spiffe://x/ns/orders/*") && !dns("SAN=URI:spiffe://x/ns/Orders/*"));
-        assert!(!CertPattern::parse("CN=*").unwrap().fits(&ClientCert::default()));
+        assert!(
+            !CertPattern::parse("CN=*")
+                .unwrap()
+                .matches(&ClientCert::default())
+        );
         for bad in ["", "orders", "cn=a", "CN=", "SAN=a", "SAN=DNS:", "O=a", "CN = a"] {
             assert!(CertPattern::parse(bad).is_err(), "{bad}");
         }
@@ -180,7 +184,7 @@ mod tests {
             ("fe00::1", Some(&a), false),
         ] {
             let ip = ip.parse().unwrap();
-            assert_eq!(allow.fits(&ClientIdentity { ip, cert }), fits, "{ip} {cert:?}");
+            assert_eq!(allow.allows(&ClientIdentity { ip, cert }), fits, "{ip} {cert:?}");
         }
     }
 }

@@ -40,7 +40,8 @@ pub(crate) struct FenceIndex {
 impl FenceIndex {
     pub(crate) fn of(fences: impl IntoIterator<Item = FenceSummary>) -> FenceIndex {
         let fences: Vec<FenceSummary> = fences.into_iter().collect();
-        let constraints: Vec<RuleConstraints> = fences.iter().map(|fence| demands(&fence.shape)).collect();
+        let constraints: Vec<RuleConstraints> =
+            fences.iter().map(|fence| constraints(&fence.shape)).collect();
         FenceIndex {
             index: RuleIndex::new(&constraints),
             fences,
@@ -65,7 +66,7 @@ impl FenceIndex {
         if self.fences.is_empty() {
             return None;
         }
-        let at = self.index.first_overlapping(&demands(&other.shape), |at| {
+        let at = self.index.first_overlapping(&constraints(&other.shape), |at| {
             let fence = &self.fences[at];
             fence
                 .shape
@@ -94,6 +95,6 @@ impl FenceIndex {
 }
 
 /// What a resource name must look like to have this shape, in the form that the index takes.
-fn demands(shape: &NameShape) -> RuleConstraints {
+fn constraints(shape: &NameShape) -> RuleConstraints {
     RuleConstraints::in_parts(&shape.sketch(), b'/')
 }

@@ -191,13 +191,13 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
     fn covers(&self, later: &Self) -> bool;
 
     /// False only if no request can match both rules.
-    fn may_meet(&self, _other: &Self) -> bool {
+    fn may_overlap(&self, _other: &Self) -> bool {
         true
     }
 
     /// The constraints that a request must meet for this rule to match. The rule index uses them, so that a long
     /// list of rules needs no comparison of every pair.
-    fn demands(&self) -> RuleConstraints {
+    fn constraints(&self) -> RuleConstraints {
         RuleConstraints::default()
     }
 
@@ -220,7 +220,7 @@ pub trait RuleList: Sized {
     }
 
     /// Whether every request falls under a rule.
-    fn take_all(&self) -> bool {
+    fn matches_all(&self) -> bool {
         false
     }
 

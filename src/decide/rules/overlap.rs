@@ -148,7 +148,7 @@ fn is_stricter<R: AnyRule>(
 
 impl<'r, R: AnyRule> IndexedRules<'r, R> {
     fn new(rules: &'r [R]) -> Self {
-        let constraints: Vec<RuleConstraints> = rules.iter().map(AnyRule::demands).collect();
+        let constraints: Vec<RuleConstraints> = rules.iter().map(AnyRule::constraints).collect();
         IndexedRules {
             index: RuleIndex::new(&constraints),
             rules,
@@ -194,7 +194,7 @@ impl<'r, R: AnyRule> ComparisonSide<'r, R> {
             self.covers[own].is_none_or(|last| at <= last)
                 && other.covers[at].is_none_or(|last| own <= last)
                 && other.list.constraints[at].may_overlap(constraints)
-                && other.list.rules[at].may_meet(rule)
+                && other.list.rules[at].may_overlap(rule)
                 && wanted(&other.list.rules[at])
         };
         // If both lists have most rules in the same order, the first two conditions of `shares` leave few candidates.

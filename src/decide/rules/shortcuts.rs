@@ -32,7 +32,7 @@ impl RuleShortcuts {
             return;
         }
         self.precomputed.get_or_init(|| {
-            let constraints: Vec<_> = rules.iter().map(AnyRule::demands).collect();
+            let constraints: Vec<_> = rules.iter().map(AnyRule::constraints).collect();
             let mut kinds = HashSet::new();
             Arc::new(PrecomputedRules {
                 index: RuleIndex::new(&constraints),

@@ -109,7 +109,7 @@ impl RuleList for TcpRule {
         iter::once(&self.terms)
     }
 
-    fn take_all(&self) -> bool {
+    fn matches_all(&self) -> bool {
         true
     }
 

@@ -37,7 +37,7 @@ impl TokenKinds {
 
     /// The first fence that could name this resource and has tokens of another kind than `format`.
     #[must_use]
-    pub(crate) fn other(&self, resource: &str, format: TokenFormat) -> Option<&FenceSummary> {
+    pub(crate) fn first_of_other_kind(&self, resource: &str, format: TokenFormat) -> Option<&FenceSummary> {
         self.fences_of_other_kind(format).first_naming(resource)
     }
 
@@ -60,7 +60,7 @@ impl TokenKinds {
 impl IncomparableMarks {
     /// Checks one stored mark.
     pub(crate) fn check_mark(&mut self, kinds: &TokenKinds, resource: &str, format: TokenFormat) {
-        let Some(other) = kinds.other(resource, format) else {
+        let Some(other) = kinds.first_of_other_kind(resource, format) else {
             return;
         };
         self.count += 1;
@@ -81,7 +81,7 @@ impl IncomparableMarks {
 
     /// What is wrong, and how to repair it. `None` if every mark can be compared.
     #[must_use]
-    pub(crate) fn complaint(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         if self.count == 0 {
             return None;
         }
@@ -124,12 +124,12 @@ mod tests {
     fn a_mark_misfits_if_a_rule_with_another_kind_of_token_could_name_it() {
         let set = set(RuleMode::Enforce, false);
         let kinds = kinds_of(&set);
-        assert!(kinds.other("Bucket/a", Integer).is_none());
-        assert!(kinds.other("Bucket/a", Hex).is_none());
-        let other = kinds.other("Bucket/a", Pair).unwrap();
+        assert!(kinds.first_of_other_kind("Bucket/a", Integer).is_none());
+        assert!(kinds.first_of_other_kind("Bucket/a", Hex).is_none());
+        let other = kinds.first_of_other_kind("Bucket/a", Pair).unwrap();
         assert_eq!((&*other.rule, other.format), ("r", Integer));
         for name in ["", "Bucket", "Bucket/", "bucket/a", "Bucket/a/b", "xBucket/a"] {
-            assert!(kinds.other(name, Pair).is_none(), "{name}");
+            assert!(kinds.first_of_other_kind(name, Pair).is_none(), "{name}");
         }
     }
 
@@ -137,14 +137,14 @@ mod tests {
     fn names_are_folded_as_the_rule_says_and_observing_rules_are_left_out() {
         let folding = set(RuleMode::Enforce, true);
         let kinds = kinds_of(&folding);
-        assert!(kinds.other("bucket/a", Pair).is_some());
+        assert!(kinds.first_of_other_kind("bucket/a", Pair).is_some());
         assert!(
-            kinds.other("Bucket/a", Pair).is_none(),
+            kinds.first_of_other_kind("Bucket/a", Pair).is_none(),
             "no folding rule gives this name"
         );
         assert!(
             kinds_of(&set(RuleMode::Observe, false))
-                .other("Bucket/a", Pair)
+                .first_of_other_kind("Bucket/a", Pair)
                 .is_none()
         );
     }
@@ -155,11 +155,11 @@ mod tests {
         let kinds = kinds_of(&set);
         let mut misfits = IncomparableMarks::default();
         misfits.check_mark(&kinds, "Bucket/fine", Integer);
-        assert_eq!(misfits.complaint(), None);
+        assert_eq!(misfits.problem(), None);
         for n in 0..5 {
             misfits.check_mark(&kinds, &format!("Bucket/{n}{}", "x".repeat(1000)), Pair);
         }
-        let text = misfits.complaint().unwrap();
+        let text = misfits.problem().unwrap();
         for words in [
             "5 of the stored marks",
             "\"Bucket/0x",

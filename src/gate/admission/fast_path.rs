@@ -36,7 +36,7 @@ pub(crate) fn enter_fast_path<'k>(
                 .inspect(|_| FenceClaim::count(&resource_claims, false, decisions))
         }
         Verdict::Pass => {
-            decisions.count_free(claims.writes_unmatched());
+            decisions.count_unchecked(claims.writes_unmatched());
             Some(Flight::unfenced())
         }
         Verdict::Observe | Verdict::Refuse(_) => None,

@@ -146,7 +146,7 @@ pub(crate) async fn enter<'k>(
             observers.find_map(|observer| observe(keeper, claims, observer, context.decisions))
         }
         Verdict::Pass => {
-            context.decisions.count_free(claims.writes_unmatched());
+            context.decisions.count_unchecked(claims.writes_unmatched());
             None
         }
     };
@@ -266,14 +266,14 @@ pub(crate) fn try_fast_path<'k>(
     access: impl Fn(usize) -> ResourceAccess,
 ) -> Option<Flight<'k>> {
     let flight = match resource_claims {
-        [resource_claim] => keeper.quick_one(resource_claim, write, None)?,
-        _ => keeper.quick(resource_claims, write)?,
+        [resource_claim] => keeper.try_admit_one(resource_claim, write, None)?,
+        _ => keeper.try_admit(resource_claims, write)?,
     };
     flight.record_writes(|index| access(index) == ResourceAccess::Write);
     Some(flight)
 }
 
-/// [`try_fast_path`] for a single claim. It fills `flight` in place: see [`Keeper::quick_into`].
+/// [`try_fast_path`] for a single claim. It fills `flight` in place: see [`Keeper::try_admit_into`].
 #[inline(always)]
 #[must_use]
 pub(crate) fn try_fast_path_into<'k>(
@@ -283,7 +283,7 @@ pub(crate) fn try_fast_path_into<'k>(
     write: bool,
     before: Option<&Flight<'k>>,
 ) -> bool {
-    let is_open = keeper.quick_into(flight, &resource_claim(claim), write, before);
+    let is_open = keeper.try_admit_into(flight, &resource_claim(claim), write, before);
     flight.record_writes(|_| access(&claim) == ResourceAccess::Write);
     is_open
 }

@@ -165,7 +165,7 @@ impl UpstreamConn {
         first_byte: bool,
     ) -> SendOutcome {
         self.write_once(flight, last, first_byte, |stream| {
-            (pipe.pour(stream), pipe.is_empty())
+            (pipe.drain_to(stream), pipe.is_empty())
         })
     }
 
@@ -222,19 +222,19 @@ impl UpstreamConn {
 
     /// Sends from the front of a session's `outbox`. Any byte of a session may take effect, so the flight is checked
     /// before each write.
-    pub(crate) fn carry(&mut self, flight: &mut Flight<'_>, outbox: &mut ByteBuf) -> SendOutcome {
+    pub(crate) fn relay_buffered(&mut self, flight: &mut Flight<'_>, outbox: &mut ByteBuf) -> SendOutcome {
         if outbox.is_empty() {
             return SendOutcome::All;
         }
-        match flight.go_on() {
+        match flight.commit_session() {
             Ok(()) => self.send(flight, outbox, false, true),
             Err(cut) => SendOutcome::Cut(cut),
         }
     }
 
-    /// Like [`UpstreamConn::carry`], for bytes in a kernel pipe. If the pipe is dropped, none of its bytes are sent.
-    pub(crate) fn pour(&mut self, flight: &mut Flight<'_>, pipe: &mut SplicePipe) -> SendOutcome {
-        match flight.go_on() {
+    /// Like [`UpstreamConn::relay_buffered`], for bytes in a kernel pipe. If the pipe is dropped, none of its bytes are sent.
+    pub(crate) fn relay_spliced(&mut self, flight: &mut Flight<'_>, pipe: &mut SplicePipe) -> SendOutcome {
+        match flight.commit_session() {
             Ok(()) => self.send_spliced(flight, pipe, false, true),
             Err(cut) => SendOutcome::Cut(cut),
         }
@@ -307,7 +307,7 @@ impl UpstreamConn {
     }
 
     /// Prepares a bound connection for its client's next request. Returns false if it can't be used any more.
-    pub(crate) fn again(&mut self) -> bool {
+    pub(crate) fn reuse(&mut self) -> bool {
         self.sent = 0;
         self.is_reusable(Duration::MAX)
     }
@@ -325,7 +325,7 @@ impl UpstreamConn {
     }
 
     /// Marks the connection as idle, after its last response has arrived completely.
-    pub(crate) fn rest(&mut self, now: Instant) {
+    pub(crate) fn set_idle(&mut self, now: Instant) {
         self.reused = true;
         self.idle_since = now;
     }
@@ -415,7 +415,7 @@ impl UpstreamConn {
         self.silence = None;
         self.registration = None;
         self.stream.set_user_timeout(self.ack_timeout);
-        self.stream.forgive();
+        self.stream.close_on_drop();
         self.stream.close();
     }
 }

@@ -237,7 +237,7 @@ impl UpstreamPool {
         if conn.retires_at.is_some_and(|at| at <= now) {
             return conn.close();
         }
-        conn.rest(now);
+        conn.set_idle(now);
         self.idle.lock().push(conn);
         self.slots.announce_idle();
     }

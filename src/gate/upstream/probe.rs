@@ -39,7 +39,7 @@ pub(crate) async fn probe(upstream: &UpstreamConfig) -> Result<(), UpstreamProbe
             connected.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()))
         }
         (UpstreamTarget::Tcp { .. }, Some(_)) => connect(upstream).await.map(|stream| {
-            stream.forgive();
+            stream.close_on_drop();
             stream.close();
         }),
     };

@@ -27,8 +27,8 @@ pub(crate) trait CommitPoint {
 pub(crate) trait SendSocket {
     /// How many bytes the socket has taken in all.
     fn sent(&self) -> u64;
-    /// See [`crate::net::NetStream::sealed`].
-    fn sealed(&self) -> usize;
+    /// See [`crate::net::NetStream::sealed_len`].
+    fn sealed_len(&self) -> usize;
     /// See [`crate::net::NetStream::limit_to_one_record`].
     fn exact_len(&self, len: usize) -> usize;
     /// Makes one system call.
@@ -47,7 +47,7 @@ pub(crate) fn send<'r, F: CommitPoint + 'r>(
         return SendOutcome::All;
     }
     let sent = socket.sent();
-    let sealed = socket.sealed();
+    let sealed = socket.sealed_len();
     let mut len = match sealed {
         0 => outbox.len().min(BYTES_MAX),
         sealed => sealed,
@@ -97,7 +97,7 @@ impl UpstreamConn {
     /// the commit is undone right after the call. If a request may not commit, only the bytes before it are sent. Once
     /// that request is at the front, the result is [`SendOutcome::Cut`].
     ///
-    /// With TLS, a record can't be changed after the socket has taken a part of it ([`NetStream::sealed`]). If a request
+    /// With TLS, a record can't be changed after the socket has taken a part of it ([`NetStream::sealed_len`]). If a request
     /// that ends in such a record may not commit, the rest of the record must not be sent. The result is then
     /// [`SendOutcome::Cut`] too, and the connection must be dropped.
     #[inline]
@@ -118,8 +118,8 @@ impl SendSocket for ConnSocket<'_> {
         self.0.sent
     }
 
-    fn sealed(&self) -> usize {
-        self.0.stream.sealed()
+    fn sealed_len(&self) -> usize {
+        self.0.stream.sealed_len()
     }
 
     fn exact_len(&self, len: usize) -> usize {

@@ -167,7 +167,7 @@ pub(super) async fn connect(port: &LocalPort, client: &RelaySocket) -> Result<Re
 
 /// Closes a connection so that the client gets everything that was sent to it.
 pub(super) async fn close(client: NetStream) {
-    client.forgive();
+    client.close_on_drop();
     linger::close(client, &mut DeadlineTimer::default()).await;
 }
 

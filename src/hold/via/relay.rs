@@ -70,7 +70,7 @@ pub(super) async fn relay<D: RelayProtocol>(
         let (client, gate) = RelayDirection::unpair(requests, responses);
         // The client gets everything that the gate has sent, even if the client is still sending.
         close(client).await;
-        gate.forgive();
+        gate.close_on_drop();
     }
 }
 

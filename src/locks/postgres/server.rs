@@ -80,7 +80,7 @@ impl PostgresConnector {
     async fn attempt(&self, with_tls: bool) -> Result<PostgresClientConnection, SqlLoginError> {
         let stream = self.stream(&self.address, with_tls).await;
         let stream = stream.map_err(|error| self.unreachable(&error, with_tls))?;
-        let has_tls = stream.secured().is_some();
+        let has_tls = stream.tls_state().is_some();
         let logged_in = postgres::log_in(&self.config, stream).await;
         logged_in.map_err(|error| match errors::login_error(error) {
             error if has_tls == with_tls => error,

@@ -145,12 +145,12 @@ impl ActiveFence {
     }
 }
 
-/// The active state of `fence`. If there is none, it is created from the fence's lock-free part, `fence.door`.
+/// The active state of `fence`. If there is none, it is created from the fence's lock-free part, `fence.fast_path`.
 pub(crate) fn get_or_create<'g>(
     slot: &'g mut Option<Box<ActiveFence>>,
     fence: &Fence<'_>,
 ) -> &'g mut ActiveFence {
-    slot.get_or_insert_with(|| Box::new(ActiveFence::new(ResourceMachine::new(&fence.door))))
+    slot.get_or_insert_with(|| Box::new(ActiveFence::new(ResourceMachine::new(&fence.fast_path))))
 }
 
 /// Takes a waiter off the fence's list.

@@ -238,7 +238,7 @@ impl<'k> PendingAdmission<'k, '_> {
         let mut locked: SmallVec<_, 1> = SmallVec::new();
         let mut accesses: SmallVec<_, 8> = SmallVec::new();
         for wait in &mut self.waits {
-            wait.fence.door.touch();
+            wait.fence.fast_path.touch();
             let mut slot = wait.fence.active();
             let fence_claim = &self.claims[wait.index];
             accesses.push((fence_claim, wait.access));
@@ -353,7 +353,7 @@ impl<'k> PendingAdmission<'k, '_> {
             match step {
                 Some(FenceStep::Committing(_)) => self.keeper.doubts.waits_for_gates(name).is_none(),
                 Some(FenceStep::Unstored { .. }) => true,
-                Some(FenceStep::Open) => wait.fence.door.is_unjoined(),
+                Some(FenceStep::Open) => wait.fence.fast_path.is_unjoined(),
                 Some(FenceStep::Draining) | None => false,
             }
         })
@@ -391,7 +391,7 @@ impl LockedFenceWait<'_, '_> {
         let machine = &mut active::get_or_create(&mut self.slot, self.fence).machine;
         let context = KeeperContext::new(keeper, self.fence, Some(self.fence_claim.name));
         ArrivalPart {
-            transition: ResourceTransition::new(machine, &self.fence.door, context),
+            transition: ResourceTransition::new(machine, &self.fence.fast_path, context),
             purpose: self.fence_claim.purpose(),
             is_unconfirmed: self.is_unconfirmed,
         }

@@ -57,13 +57,13 @@ impl CurrentKeeper {
     /// The present keeper. The requests that it has admitted stay with it when another keeper replaces it.
     #[must_use]
     pub fn get(&self) -> Arc<Keeper> {
-        Arc::clone(&self.keeper.load().mine().0)
+        Arc::clone(&self.keeper.load().local().0)
     }
 
     /// Like [`CurrentKeeper::get`], but without contention. Use it in code that runs for each request.
     #[must_use]
     pub fn local(&self) -> LocalKeeper {
-        Arc::clone(self.keeper.load().mine())
+        Arc::clone(self.keeper.load().local())
     }
 
     /// Sets the lock services for this keeper and all later ones. It must run on the same thread as
@@ -90,7 +90,7 @@ impl CurrentKeeper {
             .store(self.get().doubts.new_names.load_full());
         let rules = self.forget_policy.lock();
         keeper.sweeper.forget_by(&keeper, &rules);
-        self.keeper.swap(for_each_thread(&keeper)).mine().0.retire();
+        self.keeper.swap(for_each_thread(&keeper)).local().0.retire();
     }
 }
 

@@ -60,7 +60,7 @@ impl EagerReleases {
 
     /// Records that a request was admitted at this fence.
     pub(super) fn record_admission(&self, fence: &Fence<'_>) {
-        if fence.door.is_eager_release()
+        if fence.fast_path.is_eager_release()
             && let Some(release) = self.0.lock().releases.get_mut(&fence.key())
         {
             release.has_admitted = true;
@@ -111,7 +111,7 @@ impl Keeper {
         let (mut due, overdue) = self.fences.eager_releases.take_due();
         for fence in overdue.into_iter().filter_map(|key| self.fences.at(key)) {
             let _locked = fence.active();
-            fence.door.set_eager_release(false);
+            fence.fast_path.set_eager_release(false);
         }
         // The first call only marks the fence as idle. The second leaves it, if no request has used it in between.
         due.retain(|key| (0..2).any(|_| self.leave_if_unused(*key)));

@@ -31,7 +31,7 @@ impl<'k> FenceRef<'k> {
     #[inline]
     pub(crate) fn new(fence: Fence<'k>, claim: Claim) -> FenceRef<'k> {
         FenceRef {
-            generation: fence.door.generation(),
+            generation: fence.fast_path.generation(),
             tag: fence.key().tag(),
             fence,
             claim,
@@ -71,19 +71,19 @@ impl<'k> FenceRef<'k> {
     /// The commit point at this fence. If this returns false, the request must not go on.
     #[inline]
     pub(crate) fn commit(&self) -> bool {
-        self.fence.door.commit(self.claim, Some(self.generation))
+        self.fence.fast_path.commit(self.claim, Some(self.generation))
     }
 
     /// Whether the request could commit at this moment.
     #[inline(always)]
     pub(crate) fn is_open(&self) -> bool {
-        self.fence.door.admits(self.claim, Some(self.generation))
+        self.fence.fast_path.admits(self.claim, Some(self.generation))
     }
 
     /// Whether the request may take the fast path: it could commit, and the highest token has a known holder.
     #[inline(always)] // a call would need the reference in memory
     pub(crate) fn allows_fast_path(&self) -> bool {
-        self.is_open() && !self.fence.door.is_vacant()
+        self.is_open() && !self.fence.fast_path.is_vacant()
     }
 }
 

@@ -91,10 +91,10 @@ impl FenceSet {
             false if self.is_one_of_several => self.table.get(key)?,
             false => return None,
         };
-        fence.door.touch();
+        fence.fast_path.touch();
         self.eager_releases.record_admission(&fence);
         let is_below_floor = fence_claim.is_subject_to_floors()
-            && fence.door.is_unmarked()
+            && fence.fast_path.is_unmarked()
             && self.floor_refusal(fence_claim, 0).is_some();
         (!is_below_floor).then(|| FenceRef::new(fence, fence_claim.claim))
     }
@@ -186,18 +186,18 @@ impl FenceSet {
 
     /// Whether other gates may have changed the mark of this fence.
     pub(super) fn may_be_outdated(&self, fence: &Fence<'_>, active: &ActiveFence) -> bool {
-        self.is_one_of_several && active.core().is_unjoined(&fence.door)
+        self.is_one_of_several && active.core().is_unjoined(&fence.fast_path)
     }
 }
 
 /// Whether the gate has to join before anything else can happen at this fence. The caller holds its lock.
 pub(super) fn is_unjoined(fence: &Fence<'_>, active: Option<&ActiveFence>) -> bool {
     active.map_or_else(
-        || fence.door.is_unjoined(),
-        |active| active.core().is_unjoined(&fence.door),
+        || fence.fast_path.is_unjoined(),
+        |active| active.core().is_unjoined(&fence.fast_path),
     )
 }
 
 fn highest(fence: &Fence<'_>, active: Option<&ActiveFence>) -> Option<Token> {
-    active.map_or_else(|| fence.door.mark(), |active| active.core().highest())
+    active.map_or_else(|| fence.fast_path.mark(), |active| active.core().highest())
 }

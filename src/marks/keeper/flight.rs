@@ -101,7 +101,7 @@ impl<'k> Flight<'k> {
         Flight::of(Some(keeper), FlightKind::Read, FenceRefs::None)
     }
 
-    /// Binds an unfenced flight to the claim's fence, if that is open for the claim. See [`Keeper::quick_into`].
+    /// Binds an unfenced flight to the claim's fence, if that is open for the claim. See [`Keeper::try_admit_into`].
     #[inline(always)]
     pub(super) fn bind(
         &mut self,
@@ -235,7 +235,7 @@ impl<'k> Flight<'k> {
         if self.kind == FlightKind::Unfenced || self.committed {
             return Ok(());
         }
-        if !self.may_go_on() {
+        if !self.may_send() {
             return Err(FlightCut::NotOwner);
         }
         if self.kind == FlightKind::Read {
@@ -259,7 +259,7 @@ impl<'k> Flight<'k> {
     ///
     /// # Errors
     /// [`FlightCut`]: nothing more may go out.
-    pub fn go_on(&mut self) -> Result<(), FlightCut> {
+    pub fn commit_session(&mut self) -> Result<(), FlightCut> {
         self.count_as_session();
         match self.committed {
             true => self.check(),
@@ -272,7 +272,7 @@ impl<'k> Flight<'k> {
     /// # Errors
     /// [`FlightCut`]: the session may not go on.
     pub fn check(&self) -> Result<(), FlightCut> {
-        match (self.may_go_on(), self.is_current()) {
+        match (self.may_send(), self.is_current()) {
             (false, _) => Err(FlightCut::NotOwner),
             (true, false) => Err(self.cut()),
             (true, true) => Ok(()),
@@ -281,7 +281,7 @@ impl<'k> Flight<'k> {
 
     /// Whether this instance owns the fences, and its ownership has not expired since the admission. At the end of a
     /// graceful shutdown, a write may go on only if it is past its commit point.
-    pub(crate) fn may_go_on(&self) -> bool {
+    pub(crate) fn may_send(&self) -> bool {
         let sure = |keeper: &Keeper| keeper.ownership.expiries() == self.epoch && keeper.is_owner();
         let is_late =
             |keeper: &Keeper| keeper.work.is_sealed() && self.kind == FlightKind::Write && !self.committed;
@@ -317,7 +317,7 @@ impl<'k> Flight<'k> {
 
     /// Like [`Flight::settle`], for a flight that is dropped later. It then leaves no doubt.
     #[inline]
-    pub fn settle_here(&mut self) {
+    pub fn settle_in_place(&mut self) {
         self.uncommit();
     }
 
@@ -350,7 +350,7 @@ impl<'k> Flight<'k> {
     /// Whether the flight could commit at this moment. This changes nothing.
     #[must_use]
     pub fn is_current(&self) -> bool {
-        self.fence_refs.iter().all(FenceRef::is_open) && self.may_go_on()
+        self.fence_refs.iter().all(FenceRef::is_open) && self.may_send()
     }
 
     /// Registers with the fences, so that the task is woken when one of them stops admitting this flight. The
@@ -376,7 +376,7 @@ impl<'k> Flight<'k> {
     /// Why this flight is cut, for its response. [`FlightCut::Reset`] if there is no other reason.
     #[must_use]
     pub fn cut(&self) -> FlightCut {
-        if self.fence_refs.is_empty() || !self.may_go_on() {
+        if self.fence_refs.is_empty() || !self.may_send() {
             return FlightCut::NotOwner;
         }
         let at = self
@@ -397,7 +397,7 @@ impl<'k> Flight<'k> {
     fn release(&mut self, n: usize) {
         let Some(keeper) = self.keeper else { return };
         for fence_ref in &self.fence_refs[..n] {
-            if fence_ref.fence.door.settle() {
+            if fence_ref.fence.fast_path.settle() {
                 keeper.advance(&fence_ref.fence);
             }
         }

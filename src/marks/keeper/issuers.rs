@@ -141,12 +141,12 @@ impl Keeper {
             return active::drop_if_idle(&mut slot);
         }
         let highest = active.core().highest();
-        let mark = highest.and_then(|highest| update.mark(highest, fence.door.is_vacant()));
+        let mark = highest.and_then(|highest| update.mark(highest, fence.fast_path.is_vacant()));
         let Some(mark) =
             mark.filter(|mark| active.core().compare(Claim::Token(*mark)) == ClaimComparison::Raise)
         else {
             if update.is_first && highest.is_some() && update.holder.is_none() {
-                fence.door.set_vacant(true);
+                fence.fast_path.set_vacant(true);
             }
             return active::drop_if_idle(&mut slot);
         };

@@ -3,7 +3,7 @@
 //! refuses the request. A higher token *raises* the mark, which the *ledger* (a file or etcd) then stores. No other
 //! module changes a fence or writes a mark.
 //!
-//! A protocol's code gets a [`Flight`], the right to send a request, from [`Keeper::quick`] (the fast path) or from
+//! A protocol's code gets a [`Flight`], the right to send a request, from [`Keeper::try_admit`] (the fast path) or from
 //! [`Keeper::admit`] (the slow path). The flight *commits* just before its last byte goes to the store. It then
 //! *settles* with the response, or is *in doubt* if the response is lost.
 //!
@@ -24,6 +24,7 @@ mod current;
 mod doubts;
 mod eager_release;
 mod effects;
+mod fast_path;
 mod fence_ref;
 mod fences;
 mod flight;
@@ -35,7 +36,6 @@ mod observed;
 pub(crate) mod operator;
 mod ownership;
 mod persisting;
-mod quick;
 mod raises;
 mod recent;
 mod renames;

@@ -397,8 +397,8 @@ impl FenceSet {
         self.get(resource).is_some_and(|fence| {
             let slot = fence.active();
             match self.is_one_of_several && is_unjoined(&fence, slot.as_deref()) {
-                true => fence.door.mark() > read,
-                false => fence.door.mark() != read,
+                true => fence.fast_path.mark() > read,
+                false => fence.fast_path.mark() != read,
             }
         })
     }
@@ -418,7 +418,7 @@ impl FenceSet {
         let Some(fence) = self.get(&view.resource) else {
             return view;
         };
-        view.in_flight = fence.door.committed();
+        view.in_flight = fence.fast_path.committed();
         let slot = fence.active();
         if let Some(active) = slot.as_deref() {
             if !self.may_be_outdated(&fence, active) {

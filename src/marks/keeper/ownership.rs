@@ -82,7 +82,7 @@ impl Ownership {
     pub(super) fn waiter_since(&self, epoch: u64) -> ExpiryWaiter {
         ExpiryWaiter {
             epoch,
-            shard: Arc::clone(self.shards.mine()),
+            shard: Arc::clone(self.shards.local()),
             index: None,
         }
     }

@@ -67,7 +67,7 @@ impl Keeper {
             FenceStep::Committing(PersistRequest { reset: true, .. })
         );
         let is_new_to_sweeper = core.mark().is_none() || is_reset;
-        let was_unjoined = fence.door.is_unjoined();
+        let was_unjoined = fence.fast_path.is_unjoined();
         let was_unstored = std::mem::replace(&mut active.unstored, result.is_err());
         let deferred = self.handle(fence, active, ResourceEvent::Durable(response_of(&result)));
         if let Ok(Some(reply)) = &result {

@@ -200,7 +200,7 @@ impl RenameTracker {
             name.take_if(|_| is_renamed);
             let may_fit = |rename: &&FenceRename| match &name {
                 Some(name) => rename.from.pattern.fits(name),
-                None => is_renamed || !are_named || fence.door.is_unmarked(),
+                None => is_renamed || !are_named || fence.fast_path.is_unmarked(),
             };
             let fitting = self.renames.iter().filter(may_fit);
             barriers.extend(
@@ -217,7 +217,10 @@ impl RenameTracker {
             let slot = entry.active();
             let active = slot.as_deref();
             let has_doubts = active.is_some_and(|active| !active.core().is_at_rest());
-            if has_requests(&entry.door, active) || has_doubts || self.keeper.doubts.is_blocked(entry.key()) {
+            if has_requests(&entry.fast_path, active)
+                || has_doubts
+                || self.keeper.doubts.is_blocked(entry.key())
+            {
                 unsettled.insert(entry.key(), active.and_then(|active| active.name.clone()));
             }
         }
@@ -273,7 +276,7 @@ impl Drop for RenameTracker {
 /// Wakes the requests that wait at an open fence. No raise is under way there whose end would wake them.
 fn wake_blocked_requests(fence: &Fence<'_>) {
     let slot = fence.active();
-    let open = slot.iter().filter(|_| !fence.door.is_shut());
+    let open = slot.iter().filter(|_| !fence.fast_path.is_shut());
     let wakers: Vec<_> = open
         .flat_map(|active| active.wakers(WaiterKind::Waiting))
         .collect();

@@ -39,7 +39,7 @@ impl Keeper {
         let has_committed = |key| {
             self.fences
                 .at(key)
-                .is_some_and(|fence| fence.door.committed() > 0)
+                .is_some_and(|fence| fence.fast_path.committed() > 0)
         };
         // Wait only for writes that end by themselves. A session has no last response.
         boot_now().plus(POLL_PERIOD) < group.reset_deadline()

@@ -40,7 +40,7 @@ impl Keeper {
         event: ResourceEvent<TokenOrigin>,
     ) -> DeferredEffects {
         let context = KeeperContext::new(self, fence, active.name.as_deref());
-        let transition = ResourceTransition::new(&mut active.machine, &fence.door, context);
+        let transition = ResourceTransition::new(&mut active.machine, &fence.fast_path, context);
         let effects = transition.handle(event, self.clock.now());
         self.defer(fence, active, effects)
     }

@@ -83,7 +83,7 @@ impl WorkCounter {
 
     #[inline(always)]
     fn local_counts(&self, ticket: WorkTicket) -> &WorkCounts {
-        &self.slots.mine()[ticket.work as usize][usize::from(ticket.round & 1)]
+        &self.slots.local()[ticket.work as usize][usize::from(ticket.round & 1)]
     }
 
     /// How much work of these kinds has begun and not ended. While work begins and ends, the number may be

@@ -57,7 +57,7 @@ impl FileContents {
         let path = self.get(key).map(|(path, _)| path.display().to_string());
         TlsFileError {
             key,
-            what: format!("{}: {what}", path.unwrap_or_default()),
+            problem: format!("{}: {what}", path.unwrap_or_default()),
         }
     }
 
@@ -244,7 +244,7 @@ pub(crate) fn system_authorities() -> Result<Vec<CertificateDer<'static>>, TlsFi
         .map_or_else(String::new, |error| format!(" ({error})"));
     Err(TlsFileError {
         key: "ca_file",
-        what: format!(
+        problem: format!(
             "this machine has no CA certificates{why}, so no store could be trusted; install them \
              (Debian: ca-certificates), or name a ca_file"
         ),

@@ -36,18 +36,18 @@ pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
 
 /// The reason why a file with a certificate, a key or another secret can't be used.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{what}")]
+#[error("{problem}")]
 pub struct TlsFileError {
     /// The key of the configuration that names the file.
     pub(crate) key: &'static str,
     /// What is wrong with the file, and how to fix it.
-    pub(crate) what: String,
+    pub(crate) problem: String,
 }
 
 impl TlsFileError {
     /// The text for a client program, with its option names `ca` and `cert` in place of `ca_file` and `cert_file`.
     pub(crate) fn for_options(&self, ca: &str, cert: &str) -> String {
-        self.what.replace("ca_file", ca).replace("cert_file", cert)
+        self.problem.replace("ca_file", ca).replace("cert_file", cert)
     }
 }
 
@@ -125,7 +125,7 @@ impl ServerTls {
 
     /// Whether clients are shown this certificate.
     #[must_use]
-    pub(crate) fn shows(&self, certificate: &[u8]) -> bool {
+    pub(crate) fn presents(&self, certificate: &[u8]) -> bool {
         self.watched_config.get().certificate == certificate
     }
 
@@ -350,7 +350,7 @@ fn server_name(name: &str) -> Result<ServerName<'static>, TlsFileError> {
     }
     ServerName::try_from(name.to_owned()).map_err(|_| TlsFileError {
         key: "server_name",
-        what: format!("{name:?} is neither a DNS name nor an IP address, so no certificate can match it"),
+        problem: format!("{name:?} is neither a DNS name nor an IP address, so no certificate can match it"),
     })
 }
 

@@ -293,7 +293,7 @@ async fn messages_of_tls_own_never_hide_that_a_record_has_left() {
 async fn a_connection_dropped_at_rest_is_ended_in_order() {
     let folder = Folder::new();
     let (mut near, mut far) = folder.pair_of_ends().await;
-    near.rest(true);
+    near.set_idle(true);
     drop(near);
     assert_eq!(far.0.read(&mut [0; 8]).unwrap(), 0);
     let (near, mut far) = folder.pair_of_ends().await;
@@ -343,7 +343,7 @@ fn files_that_do_not_fit_are_refused_once_and_the_old_pair_stays() {
             panic!("{name} was not refused");
         };
         assert!(
-            invalid.what.contains(folder.folder.path().to_str().unwrap()),
+            invalid.problem.contains(folder.folder.path().to_str().unwrap()),
             "{invalid}"
         );
         assert_eq!(refresh_twice(&server), RefreshOutcome::Same, "once");
@@ -394,17 +394,17 @@ fn what_is_wrong_with_a_file_is_said_of_its_key() {
     std::fs::write(folder.at("noise"), "noise").unwrap();
     let none = load(&|files| files.cert = folder.at("none"));
     assert!(
-        none.key == "cert_file" && none.what.contains("can't be read"),
+        none.key == "cert_file" && none.problem.contains("can't be read"),
         "{none}"
     );
     let mismatch = load(&|files| files.key = folder.at("other.pem"));
     assert!(
-        mismatch.key == "key_file" && mismatch.what.contains("does not belong to"),
+        mismatch.key == "key_file" && mismatch.problem.contains("does not belong to"),
         "{mismatch}"
     );
     let noise = load(&|files| files.key = folder.at("noise"));
     assert!(
-        noise.key == "key_file" && noise.what.contains("PKCS#8"),
+        noise.key == "key_file" && noise.problem.contains("PKCS#8"),
         "{noise}"
     );
     assert_eq!(load(&|files| files.cert = folder.at("noise")).key, "cert_file");

@@ -50,7 +50,7 @@ pub(crate) struct GateEvent {
     /// When it happened, in milliseconds since 1970. Only shown, never compared.
     pub(crate) at_ms: u64,
     /// What has happened.
-    pub(crate) what: GateEventKind,
+    pub(crate) kind: GateEventKind,
     /// Empty unless it is a raise or a refusal.
     pub(crate) remarks: EventRemarks,
 }

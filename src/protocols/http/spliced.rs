@@ -50,7 +50,7 @@ impl SplicedPiece {
         let mut pipe = SplicePipe::between(from.stream, to)?;
         let read = pipe.fill(from.stream, ahead);
         let Ok(len @ 1..) = read else {
-            pipe.give_back();
+            pipe.recycle();
             return Some(read);
         };
         from.body.pass(len);
@@ -67,7 +67,7 @@ impl SplicedPiece {
     /// Ends the piece if all of it has left.
     pub(crate) fn finish(&mut self, buffer: &mut ByteBuf) {
         if let Some(pipe) = self.pipe.take_if(|pipe| pipe.is_empty()) {
-            pipe.give_back();
+            pipe.recycle();
             if self.is_chunk {
                 buffer.end().extend_from_slice(b"\r\n");
             }

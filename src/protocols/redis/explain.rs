@@ -168,7 +168,7 @@ fn query_server(
         let control = interactive_control(listener, Some(following.route()), settings);
         let table = control.table().await?;
         let command = table.find(words[0], words.get(1).copied());
-        let keys = match command.map(|command| command.touched(words, words.len())) {
+        let keys = match command.map(|command| command.find_keys(words, words.len())) {
             Some(KeyLookup::Keys(places)) => CommandKeys::At(places),
             Some(KeyLookup::Unclear | KeyLookup::Later) | None => query_keys(&control, words).await?,
         };

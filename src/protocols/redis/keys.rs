@@ -26,7 +26,7 @@ pub(crate) enum CommandKeys {
 impl CommandKeys {
     /// The keys of a whole command, if its entry in the table tells them.
     pub(crate) fn from_table(entry: &CommandSpec, words: &[&[u8]]) -> Option<CommandKeys> {
-        match entry.touched(words, words.len()) {
+        match entry.find_keys(words, words.len()) {
             KeyLookup::Keys(places) => Some(CommandKeys::At(places)),
             KeyLookup::Unclear | KeyLookup::Later => None,
         }
@@ -90,7 +90,7 @@ pub(crate) async fn query_keys(
     else {
         return Ok(CommandKeys::Unknown);
     };
-    match command.touched(words, words.len()) {
+    match command.find_keys(words, words.len()) {
         KeyLookup::Keys(places) => Ok(CommandKeys::At(places)),
         // A name alone has no keys, and Redis 7.0 refuses `COMMAND GETKEYS` for it.
         _ if words.len() == 1 => Ok(CommandKeys::Unknown),

@@ -13,7 +13,7 @@ use crate::wire::resp::RespValue;
 
 pub(super) async fn connect(upstream: &UpstreamConfig) -> Result<RedisClientConnection, PollError> {
     let stream = upstream::connect(upstream).await?;
-    stream.forgive();
+    stream.close_on_drop();
     Ok(RedisClientConnection::new(stream, REPLY_BYTES_MAX))
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn read(reply: &RespValue) -> Option<CommandTable> {
         if let Some(mut command) = command(entry) {
             let own = ConnectionCommand::read(&[command.name.as_bytes()]).is_some();
             let blocks = may_block(&command.name, command.flags.blocking, &[b"block"]);
-            command.usual = command.one_key().filter(|_| !own && !blocks);
+            command.single_key = command.one_key().filter(|_| !own && !blocks);
             if lacks_subcommands {
                 version_6::add_subcommands(&mut command);
             }
@@ -52,7 +52,7 @@ fn command(entry: &RespValue) -> Option<CommandSpec> {
     for below in list(9) {
         if let Some(below) = self::command(below) {
             let own = below.name.rsplit(' ').next().unwrap_or_default();
-            command.below.insert(own.as_bytes().into(), below);
+            command.subcommands.insert(own.as_bytes().into(), below);
         }
     }
     Some(command)

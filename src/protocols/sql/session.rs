@@ -342,7 +342,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
         let mut flight = self.holder.admit_as(&self.link.client.stream, false).await?;
         self.holder.record(&flight, &mut self.record).await?;
         // The server has messages already, so a new holder has to wait for their responses.
-        flight.go_on().map_err(|cut| self.holder.cut(cut))?;
+        flight.commit_session().map_err(|cut| self.holder.cut(cut))?;
         self.holder.record_flight(Some(&flight));
         if let Some(earlier) = self.flight.replace(flight) {
             earlier.settle();
@@ -370,7 +370,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
         if !self.outbox.is_empty() && (self.holder.may_lack_proof() || self.holder.is_counted()) {
             self.sent_at = (flight.is_fenced_write() || self.holder.is_counted()).then(Instant::now);
         }
-        match self.link.server.carry(flight, &mut self.outbox) {
+        match self.link.server.relay_buffered(flight, &mut self.outbox) {
             SendOutcome::All | SendOutcome::Part | SendOutcome::Blocked => Ok(()),
             SendOutcome::Cut(cut) => Err(self.holder.cut(cut).into()),
             SendOutcome::Broken(error) => Err(SqlSessionEnd::unreachable(error)),
@@ -387,7 +387,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
             if conversation.is_interrupted() {
                 return self.settle_interrupted();
             }
-            flight.settle_here();
+            flight.settle_in_place();
             // The rest of a message belongs to the flight of its beginning.
             if !conversation.is_sending() {
                 self.flight = None;

@@ -95,7 +95,7 @@ fn may_raise<D: DatabaseDialect>(holder: &SqlHolder<'_, D>) -> bool {
     let (_, keeper, claims) = holder.parts();
     holder.has_token()
         && claims.verdict() == Verdict::Compare
-        && keeper.quick(&resource_claims_of(claims), false).is_none()
+        && keeper.try_admit(&resource_claims_of(claims), false).is_none()
 }
 
 /// The timeout for one wait for a connection. Two such waits have to leave time for the login.

@@ -179,7 +179,7 @@ impl TcpSessionContext<'_> {
             stated: &self.stated,
         };
         // Only a broken connection counts as leaving. A client that has half-closed still wants its session.
-        let left = opening.client.broken();
+        let left = opening.client.wait_until_broken();
         let entered = admission::enter(
             keeper,
             &self.scratch.claims,

@@ -407,7 +407,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
         }
         self.conn.close();
         if let Some(client) = self.client.take() {
-            client.forgive();
+            client.close_on_drop();
             client.close();
         }
         self.outbox.release();

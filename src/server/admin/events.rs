@@ -129,7 +129,7 @@ type JsonFields = Vec<(&'static str, Value)>;
 /// Appends one event. Its `id` is `position`, from which a client that reconnects continues.
 fn write(out: &mut String, message: &SubscriberMessage, position: EventPosition) {
     let (at_ms, (kind, mut fields)) = match message {
-        SubscriberMessage::Event(event) => (event.at_ms, event_fields(&event.what)),
+        SubscriberMessage::Event(event) => (event.at_ms, event_fields(&event.kind)),
         SubscriberMessage::Ownership {
             at_ms,
             what: event_kind,

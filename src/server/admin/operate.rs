@@ -134,7 +134,7 @@ fn parse_token(
     format: TokenFormat,
 ) -> Result<Token, AdminProblem> {
     let effective = admin.effective.load();
-    let Some(other) = effective.kinds.other(resource, format) else {
+    let Some(other) = effective.kinds.first_of_other_kind(resource, format) else {
         return text.read(format).map_err(|problem| problem.about(resource));
     };
     let detail = format!(

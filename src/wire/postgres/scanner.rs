@@ -18,7 +18,7 @@ pub struct SettingAssignment {
     /// The new value.
     pub value: AssignedValue,
     /// How the statement assigns it.
-    pub(crate) way: AssignmentKind,
+    pub(crate) kind: AssignmentKind,
 }
 
 /// The value of a [`SettingAssignment`].
@@ -337,7 +337,7 @@ impl SettingAssignment {
         SettingAssignment {
             name,
             value,
-            way: kind,
+            kind: kind,
         }
     }
 

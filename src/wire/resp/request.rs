@@ -63,7 +63,7 @@ pub struct PartialCommand {
     /// How many words it has.
     pub(crate) count: usize,
     /// How many of them have arrived.
-    pub(crate) come: usize,
+    pub(crate) arrived: usize,
 }
 
 /// What [`CommandParser::pass`] has found.
@@ -249,7 +249,7 @@ impl CommandParser {
         )
         .then_some(PartialCommand {
             count: self.count,
-            come: self.words.len(),
+            arrived: self.words.len(),
         })
     }
 

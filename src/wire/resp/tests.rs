@@ -131,7 +131,7 @@ fn a_large_value_is_followed_to_its_end_without_being_kept() {
             let mut requests = CommandParser::default();
             assert_eq!(requests.read(&bytes[..held]), Ok(CommandStatus::More), "{held}");
             let known = requests.known().expect("the first words have come");
-            assert!(known.count == 5 && known.come >= 2);
+            assert!(known.count == 5 && known.arrived >= 2);
             let mut at = 0;
             let mut come = held;
             loop {

@@ -1,5 +1,5 @@
 //! Random patterns against a slow reference that tries every way to cut a path or a key: what they take, what
-//! they capture, and whether `covers` and `may_meet` are sound.
+//! they capture, and whether `covers` and `may_overlap` are sound.
 
 use fencegate::internals::decide::rules::AnyRule;
 
@@ -76,7 +76,7 @@ fn assert_sound<R: AnyRule>(rules: &[(String, &R)], takes: &[Vec<bool>]) {
                     both.all(|(mine, theirs)| *mine || !theirs),
                     "{first} does not cover {second}"
                 );
-            } else if !a.may_meet(b) {
+            } else if !a.may_overlap(b) {
                 assert!(
                     !both.any(|(mine, theirs)| *mine && *theirs),
                     "{first} meets {second}"

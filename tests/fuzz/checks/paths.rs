@@ -76,16 +76,15 @@ fn rule_set(paths: PathStrictness, fold_case: bool) -> HttpRules {
     for (index, rule) in rules.iter_mut().enumerate() {
         rule.terms.index = index;
     }
-    HttpRules {
-        rules: rules.into(),
-        safe_methods: SAFE_METHODS.map(Box::from).into(),
-        paths,
-        unmatched: UnmatchedPolicies {
-            reads: UnmatchedPolicy::Pass,
-            writes: UnmatchedPolicy::Pass,
-        },
-        ..HttpRules::default()
-    }
+    let mut all = HttpRules::default();
+    all.rules = rules.into();
+    all.safe_methods = SAFE_METHODS.map(Box::from).into();
+    all.paths = paths;
+    all.unmatched = UnmatchedPolicies {
+        reads: UnmatchedPolicy::Pass,
+        writes: UnmatchedPolicy::Pass,
+    };
+    all
 }
 
 /// With a destination, the rule matches only MOVE, and fences both paths.

@@ -63,7 +63,7 @@ impl World {
                 places.push(place);
                 parties.push(LockedFence {
                     core: &mut fence.core,
-                    door: &fence.fast_path,
+                    fast_path: &fence.fast_path,
                     claim,
                     max_step: self.requests[at]
                         .max_step
@@ -72,7 +72,10 @@ impl World {
                 });
             }
         }
-        if parties.iter().all(|party| party.door.admits(party.claim, None)) {
+        if parties
+            .iter()
+            .all(|party| party.fast_path.admits(party.claim, None))
+        {
             return ArrivalDecision::Admitted; // the gate's fast path
         }
         let arrival = arrive(&mut parties, may_wait, now, |_| hold);

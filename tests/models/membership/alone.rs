@@ -25,13 +25,13 @@ impl World {
     pub fn store_command(&self, state: &mut State, at: usize) {
         let (resource, command) = state.gates[0].commands.remove(at);
         let (acts, audit) = match command {
-            Command::Join(_) => (vec![PlannedOp::Use], None),
-            Command::Leave => (vec![PlannedOp::Unuse], None),
+            Command::Join(_) => (vec![PlannedOp::PutUsage], None),
+            Command::Leave => (vec![PlannedOp::DeleteUsage], None),
             Command::Conclude(Some(RequestedChange::Raise(level)), _) => {
-                (vec![PlannedOp::Mark(level), PlannedOp::Use], None)
+                (vec![PlannedOp::Mark(level), PlannedOp::PutUsage], None)
             }
             Command::Conclude(Some(RequestedChange::Reset { to: level, .. }), audit) => (
-                vec![PlannedOp::Mark(level), PlannedOp::Audit, PlannedOp::Use],
+                vec![PlannedOp::Mark(level), PlannedOp::Audit, PlannedOp::PutUsage],
                 audit,
             ),
             Command::Conclude(None, _) | Command::Announce(_) => panic!("there is no other gate"),

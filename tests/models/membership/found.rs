@@ -12,7 +12,7 @@ use super::world::{id, level};
 #[test]
 fn a_raise_that_a_reset_has_dropped_does_not_replace_a_later_pending_change() {
     let around = PlanContext {
-        me: id(0),
+        own_id: id(0),
         floor: None,
         is_held: false,
         is_retired: &|_| false,
@@ -20,7 +20,7 @@ fn a_raise_that_a_reset_has_dropped_does_not_replace_a_later_pending_change() {
     };
     let view = |mark, pending, revision| ResourceView {
         mark: Some((level(Token(mark)), Revision(revision))),
-        want: Some((
+        pending: Some((
             PendingChange::Raise(level(Token(pending))),
             Revision(revision + 1),
         )),
@@ -32,18 +32,18 @@ fn a_raise_that_a_reset_has_dropped_does_not_replace_a_later_pending_change() {
         others: vec![id(1)],
         ..view(5, 9, 1)
     };
-    assert_eq!(membership.see(waiting, &around), None);
+    assert_eq!(membership.on_view(waiting, &around), None);
     assert_eq!(membership.plan(&around), PlannedStep::Wait);
 
     // An operator has reset the mark to 1, and then a holder has come with 3.
-    assert_eq!(membership.see(view(1, 3, 4), &around), None);
+    assert_eq!(membership.on_view(view(1, 3, 4), &around), None);
     let PlannedStep::Do(acts) = membership.plan(&around) else {
         panic!("no gate uses the resource");
     };
     let finish = [
         PlannedOp::Mark(level(Token(3))),
-        PlannedOp::Unwant,
-        PlannedOp::Unuse,
+        PlannedOp::DeletePendingChange,
+        PlannedOp::DeleteUsage,
     ];
     assert!(
         matches!(&acts[..], [PlannedOp::If(_, then, _)] if *then == finish),

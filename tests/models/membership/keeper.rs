@@ -132,7 +132,7 @@ impl World {
                 let own_change = request.purpose.proposed_token.map(PendingChange::Raise);
                 reply
                     .join_result
-                    .want
+                    .pending
                     .take_if(|change| Some(*change) == own_change);
             }
             _ => {}

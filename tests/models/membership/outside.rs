@@ -12,21 +12,22 @@ impl World {
     /// finishes a pending change that has no users.
     pub fn lift(&self, state: &State, resource: usize, step: u128) -> Option<Transaction> {
         let view = state.store.resources[resource].view(NOBODY);
-        let highest = match (view.want, view.mark) {
+        let highest = match (view.pending, view.mark) {
             (Some((PendingChange::Raise(level), _)), _) | (None, Some((level, _))) => level.token,
             (Some((PendingChange::Reset(..), _)), _) | (None, None) => return None,
         };
         let level = level(Token(highest.0 + step));
         let mut tests = vec![
             TxnCondition::MarkIs(view.mark.map(|mark| mark.1).unwrap_or_default()),
-            TxnCondition::WantIs(view.want.map(|change| change.1).unwrap_or_default()),
+            TxnCondition::PendingChangeIs(view.pending.map(|change| change.1).unwrap_or_default()),
         ];
         let known = self.published(state);
         let then = if view.others.is_empty() && !state.store.is_held && !self.reach(known, resource) {
             tests.extend((!self.breaks(Mutant::LiftTrustsItsView)).then_some(TxnCondition::NoOthers));
-            (step > 0 || view.want.is_some()).then(|| vec![PlannedOp::Mark(level), PlannedOp::Unwant])
+            (step > 0 || view.pending.is_some())
+                .then(|| vec![PlannedOp::Mark(level), PlannedOp::DeletePendingChange])
         } else {
-            (step > 0).then(|| vec![PlannedOp::Want(PendingChange::Raise(level))])
+            (step > 0).then(|| vec![PlannedOp::PutPendingChange(PendingChange::Raise(level))])
         };
         let acts = vec![PlannedOp::If(tests, then?, Vec::new())];
         let audit = None;

@@ -66,7 +66,7 @@ impl World {
                 && !self.breaks(Mutant::KeepsTheResetOfARetiredGate)
         };
         call(&PlanContext {
-            me: id(gate),
+            own_id: id(gate),
             floor: state.gates[gate].floor,
             is_held: state.store.is_held && !self.breaks(Mutant::IgnoresTheHold)
                 || self.reach(self.holding(state, gate), resource),
@@ -151,12 +151,14 @@ impl World {
             &state.gates[gate].places[part.resource],
             state.store.resources[part.resource].view(gate),
         );
-        if part.acts != [PlannedOp::Unuse] || place.callback.is_some() {
+        if part.acts != [PlannedOp::DeleteUsage] || place.callback.is_some() {
             return view;
         }
         ResourceView {
             mark: place.membership.view().mark,
-            want: view.want.filter(|_| !self.breaks(Mutant::LeavesWithoutReading)),
+            pending: view
+                .pending
+                .filter(|_| !self.breaks(Mutant::LeavesWithoutReading)),
             ..ResourceView::default()
         }
     }
@@ -166,7 +168,7 @@ impl World {
         let membership = &own.places[resource].membership;
         own.response.is_none()
             && membership.has_own()
-            && membership.view().want != pending_change
+            && membership.view().pending != pending_change
             && self.plan(state, gate, resource) == PlannedStep::Wait
     }
 
@@ -180,11 +182,11 @@ impl World {
             let mut membership = std::mem::take(&mut state.gates[gate].places[resource].membership);
             let (join_result, rests) = self.around(state, gate, resource, |around| {
                 (
-                    membership.see(view, around),
+                    membership.on_view(view, around),
                     membership.plan(around) == PlannedStep::Rest,
                 )
             });
-            let pending_change = membership.view().want.filter(|_| membership.is_joined());
+            let pending_change = membership.view().pending.filter(|_| membership.is_joined());
             if !(self.breaks(Mutant::DropsARestingMembership) && rests && !membership.is_joined()) {
                 state.gates[gate].places[resource].membership = membership;
             }
@@ -248,7 +250,7 @@ impl World {
         (change, revision): (PendingChange, Revision),
     ) {
         let membership = &mut state.gates[gate].places[resource].membership;
-        if !membership.hear(change, revision) || self.breaks(Mutant::IgnoresNews) {
+        if !membership.on_pending_change(change, revision) || self.breaks(Mutant::IgnoresNews) {
             return;
         }
         if self.breaks(Mutant::LeavesBeforeTheDrain) {

@@ -259,8 +259,8 @@ impl World {
             if place.membership.is_empty() {
                 continue;
             }
-            let is_news =
-                resource.pending_change.is_some() && resource.pending_change != place.membership.view().want;
+            let is_news = resource.pending_change.is_some()
+                && resource.pending_change != place.membership.view().pending;
             all.progress(is_news, Action::Hear(gate, at));
             all.chance(self.may_hear_of_end(state, gate, at), Action::HearOfEnd(gate, at));
             for old in 0..resource.old_pending_changes.len() {

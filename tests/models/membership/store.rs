@@ -47,7 +47,7 @@ impl World {
             self.choose(&part.acts, resource, gate, knows, &mut chosen);
             if chosen
                 .iter()
-                .any(|act| matches!(act, PlannedOp::Mark(_) | PlannedOp::Want(_)))
+                .any(|act| matches!(act, PlannedOp::Mark(_) | PlannedOp::PutPendingChange(_)))
             {
                 resource.revision.0 += 1;
             }
@@ -93,7 +93,8 @@ impl World {
                 let holds = |test: &TxnCondition| self.holds(*test, resource, gate, knows);
                 let branch = if tests.iter().all(holds) { then } else { otherwise };
                 self.choose(branch, resource, gate, knows, chosen);
-            } else if !(matches!(act, PlannedOp::Want(_)) && self.breaks(Mutant::NoPendingChange)) {
+            } else if !(matches!(act, PlannedOp::PutPendingChange(_)) && self.breaks(Mutant::NoPendingChange))
+            {
                 chosen.push(act);
             }
         }
@@ -116,7 +117,7 @@ impl World {
                 }),
                 Mutant::NoTestOfAProposedToken,
             ),
-            TxnCondition::WantIs(revision) => (
+            TxnCondition::PendingChangeIs(revision) => (
                 pending_change.map_or(Revision(0), |change| change.1) == revision,
                 Mutant::NoTestOfThePendingChange,
             ),
@@ -132,17 +133,19 @@ impl World {
     fn write(&self, state: &mut State, gate: usize, resource: usize, act: &PlannedOp) {
         state.require(
             Rule::NoUseToRefuse,
-            *act != PlannedOp::Use || self.may_use(gate, resource),
+            *act != PlannedOp::PutUsage || self.may_use(gate, resource),
         );
         let resource = &mut state.store.resources[resource];
         let before = resource.pending_change;
         match act {
-            PlannedOp::Use => resource.users[gate] = true,
-            PlannedOp::Unuse => resource.users[gate] = false,
+            PlannedOp::PutUsage => resource.users[gate] = true,
+            PlannedOp::DeleteUsage => resource.users[gate] = false,
             PlannedOp::Clear(_) if self.breaks(Mutant::NoClear) => {}
             PlannedOp::Clear(other) => resource.users[index(*other)] = false,
-            PlannedOp::Want(change) => resource.pending_change = Some((*change, resource.revision)),
-            PlannedOp::Unwant => resource.pending_change = None,
+            PlannedOp::PutPendingChange(change) => {
+                resource.pending_change = Some((*change, resource.revision))
+            }
+            PlannedOp::DeletePendingChange => resource.pending_change = None,
             PlannedOp::If(..) | PlannedOp::Mark(_) | PlannedOp::Audit => {
                 unreachable!("the caller has done it")
             }
@@ -191,7 +194,7 @@ impl Resource {
     pub fn view(&self, gate: usize) -> ResourceView {
         ResourceView {
             mark: self.mark,
-            want: self.pending_change,
+            pending: self.pending_change,
             others: self.others(gate).map(id).collect(),
             is_user: self.users.get(gate) == Some(&true),
         }

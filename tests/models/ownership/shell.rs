@@ -50,7 +50,7 @@ impl World {
         let hold = term.hold;
         let mut parties = [LockedFence {
             core: &mut term.core,
-            door: &term.fast_path,
+            fast_path: &term.fast_path,
             claim,
             max_step: None,
             effects: FenceEffects::default(),

@@ -45,7 +45,7 @@ fn written(contents: &LedgerContents) -> Vec<u8> {
 }
 
 /// An export of these lines, with the right counts and checksum at its end.
-fn sealed(lines: &[&str]) -> Vec<u8> {
+fn sealed_len(lines: &[&str]) -> Vec<u8> {
     let body: String = lines.iter().map(|line| format!("{line}\n")).collect();
     let count = |kind: &str| lines.iter().filter(|line| line.contains(kind)).count();
     let sum = hex(aws_lc_rs::digest::digest(&SHA256, body.as_bytes()).as_ref());
@@ -115,8 +115,8 @@ fn lines_added_removed_or_in_another_order_are_refused() {
 
 #[test]
 fn what_is_not_known_is_refused_with_its_line_also_where_the_checksum_is_right() {
-    assert!(read(&*sealed(&[FIRST, A, B, RESET])).is_ok());
-    let of = |lines: &[&str]| read(&*sealed(lines)).unwrap_err();
+    assert!(read(&*sealed_len(&[FIRST, A, B, RESET])).is_ok());
+    let of = |lines: &[&str]| read(&*sealed_len(lines)).unwrap_err();
     let second = |line: &str| of(&[FIRST, line]);
     let first_with = |old: &str, new: &str| of(&[&FIRST.replace(old, new)]);
     let mark_with = |old: &str, new: &str| second(&A.replace(old, new));

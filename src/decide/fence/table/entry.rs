@@ -21,7 +21,7 @@ use crate::decide::fence::FastPath;
 #[derive(Debug)]
 pub struct FenceEntry<S> {
     /// The lock-free part of the fence. Nearly every request needs nothing else.
-    pub door: FastPath,
+    pub fast_path: FastPath,
     // The key changes when a free entry is reused. A thread that sees a part of the new key also sees that the fast
     // path of the old resource has shut.
     key_high: AtomicU64,
@@ -42,7 +42,7 @@ const _: () = assert!(cfg!(fence_loom) || size_of::<FenceEntry<()>>() <= 48);
 impl<S> FenceEntry<S> {
     pub(super) fn new(key: ResourceKey, mark: Option<Token>) -> FenceEntry<S> {
         FenceEntry {
-            door: FastPath::new(mark),
+            fast_path: FastPath::new(mark),
             key_high: AtomicU64::new(key.0),
             key_middle: AtomicU32::new(key.1),
             key_low: AtomicU16::new(key.2),
@@ -82,7 +82,7 @@ impl<S> FenceEntry<S> {
 
     /// Whether the entry holds nothing except its key, so that another resource can have it.
     pub(super) fn is_reusable(&self) -> bool {
-        self.door.is_unmarked() && self.door.committed() == 0 && self.active().is_none()
+        self.fast_path.is_unmarked() && self.fast_path.committed() == 0 && self.active().is_none()
     }
 
     /// Gives a free entry to another resource.
@@ -93,7 +93,7 @@ impl<S> FenceEntry<S> {
         self.key_low.store(key.2, Release);
         self.set_only_read(false);
         // Start a new generation of the fast path last, so that a thread that sees it also sees the new key.
-        self.door.renew();
+        self.fast_path.renew();
     }
 }
 

@@ -89,7 +89,7 @@ impl<S> FenceTable<S> {
     #[must_use]
     pub fn get_unpinned(&self, key: ResourceKey) -> Option<(FenceHandle<'_, S>, Generation)> {
         let entry = self.shard(key).find(key)?;
-        let generation = entry.door.touch()?;
+        let generation = entry.fast_path.touch()?;
         let pinned_in = None;
         // The entry may have been reused for another resource before its generation was read.
         (entry.key() == key).then_some((FenceHandle { entry, pinned_in }, generation))
@@ -113,7 +113,7 @@ impl<S> FenceTable<S> {
             self.pin_count_if_indexed(key).unwrap_or_else(|| {
                 let number = self.shard(key).add_unmarked(key);
                 if self.begins_unjoined {
-                    self.shard(key).entry(number).door.begin_unjoined();
+                    self.shard(key).entry(number).fast_path.begin_unjoined();
                 }
                 PinCount {
                     number,
@@ -137,10 +137,10 @@ impl<S> FenceTable<S> {
         };
         let entry = self.shard(key).entry(number);
         let active = entry.active();
-        if entry.door.committed() > 0 || !active.as_deref().is_none_or(is_idle) {
+        if entry.fast_path.committed() > 0 || !active.as_deref().is_none_or(is_idle) {
             return still_used(entry);
         }
-        let mark = entry.door.mark().filter(|_| entry.door.mark_idle());
+        let mark = entry.fast_path.mark().filter(|_| entry.fast_path.mark_idle());
         mark.map_or(FenceUsage::Used, FenceUsage::Idle)
     }
 
@@ -155,8 +155,9 @@ impl<S> FenceTable<S> {
         };
         let entry = shard.entry(number);
         let mut active = entry.active();
-        let is_removed =
-            active.as_deref().is_none_or(is_idle) && entry.door.mark() == Some(mark) && entry.door.retire();
+        let is_removed = active.as_deref().is_none_or(is_idle)
+            && entry.fast_path.mark() == Some(mark)
+            && entry.fast_path.retire();
         if is_removed {
             *active = None;
             drop(active);
@@ -177,15 +178,15 @@ impl<S> FenceTable<S> {
         let Some(number) = number else { return true };
         let entry = shard.entry(number);
         let mut active = entry.active();
-        if is_pinned || entry.door.committed() > 0 || !active.as_deref().is_none_or(is_idle) {
+        if is_pinned || entry.fast_path.committed() > 0 || !active.as_deref().is_none_or(is_idle) {
             still_used(entry);
             return false;
         }
-        if !entry.door.leave() {
+        if !entry.fast_path.leave() {
             return false;
         }
         if evicts || matches!(locked, MapEntry::Occupied(_)) {
-            entry.door.clear();
+            entry.fast_path.clear();
             *active = None;
             drop(active);
             match locked {
@@ -207,7 +208,7 @@ impl<S> FenceTable<S> {
     pub(crate) fn each_active(&self, mut visit: impl FnMut(&FastPath, &S)) {
         for entry in self.entries() {
             if let Some(active) = entry.active().as_deref() {
-                visit(&entry.door, active);
+                visit(&entry.fast_path, active);
             }
         }
     }
@@ -258,7 +259,7 @@ impl<S> FenceTable<S> {
         let key = entry.key();
         self.pins.remove_if_mut(&key, |_, pins| {
             pins.users -= 1;
-            if !pins.is_indexed && !entry.door.is_unmarked() {
+            if !pins.is_indexed && !entry.fast_path.is_unmarked() {
                 self.shard(key).add_to_index(pins.number);
                 pins.is_indexed = true;
             }
@@ -273,7 +274,7 @@ impl<S> FenceTable<S> {
 
 /// Returns `Used`, and records a use. The present use may end before the next idle check, which must still count it.
 fn still_used<S>(entry: &FenceEntry<S>) -> FenceUsage {
-    entry.door.touch();
+    entry.fast_path.touch();
     FenceUsage::Used
 }
 
@@ -281,7 +282,7 @@ impl<S> FenceHandle<'_, S> {
     /// Another handle to the fence, without a pin if it needs none. The caller must already know the fence's generation.
     #[inline]
     pub(crate) fn clone_unpinned(&self) -> Self {
-        match self.door.touch() {
+        match self.fast_path.touch() {
             Some(_) => FenceHandle {
                 entry: self.entry,
                 pinned_in: None,
@@ -293,7 +294,7 @@ impl<S> FenceHandle<'_, S> {
     /// Whether the fence has been removed from the table. `tag` is the [`ResourceKey::tag`] of its key. The result is exact only
     /// under the entry's lock.
     pub(crate) fn is_removed_from_table(&self, tag: u32) -> bool {
-        self.pinned_in.is_none() && (self.door.is_unmarked() || self.key().tag() != tag)
+        self.pinned_in.is_none() && (self.fast_path.is_unmarked() || self.key().tag() != tag)
     }
 }
 
@@ -326,7 +327,7 @@ impl<S> Drop for FenceHandle<'_, S> {
 
 impl<S> std::fmt::Debug for FenceHandle<'_, S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.door.fmt(f)
+        self.fast_path.fmt(f)
     }
 }
 
@@ -370,7 +371,7 @@ impl<S> FenceTableBuilder<S> {
         let mut table = self.build();
         table.begins_unjoined = true;
         let entries = table.shards.iter().flat_map(TableShard::entries);
-        entries.for_each(|entry| entry.door.begin_unjoined());
+        entries.for_each(|entry| entry.fast_path.begin_unjoined());
         table
     }
 }

@@ -104,9 +104,13 @@ impl<S> TableShard<S> {
                 self.add_to_index(number);
                 continue;
             };
-            let mark = self.entry(first).door.mark().max(self.entry(number).door.mark());
-            self.entries[first as usize].door = FastPath::new(mark);
-            self.entries[number as usize].door = FastPath::new(None);
+            let mark = self
+                .entry(first)
+                .fast_path
+                .mark()
+                .max(self.entry(number).fast_path.mark());
+            self.entries[first as usize].fast_path = FastPath::new(mark);
+            self.entries[number as usize].fast_path = FastPath::new(None);
             self.free(number);
         }
     }

@@ -12,16 +12,17 @@ fn empty() -> FenceTable<()> {
 }
 
 fn mark_of(table: &FenceTable<()>, name: &str) -> Option<u128> {
-    Some(table.get(table.key(name))?.door.mark()?.0)
+    Some(table.get(table.key(name))?.fast_path.mark()?.0)
 }
 
 /// Raises the mark by one, or sets it to one.
 fn raise(fence: &FenceHandle<'_, ()>) {
     let _locked = fence.active();
-    fence.door.shut();
-    fence
-        .door
-        .open(Some(Token(fence.door.mark().map_or(1, |mark| mark.0 + 1))), true);
+    fence.fast_path.shut();
+    fence.fast_path.open(
+        Some(Token(fence.fast_path.mark().map_or(1, |mark| mark.0 + 1))),
+        true,
+    );
 }
 
 #[test]
@@ -124,7 +125,7 @@ fn a_fence_that_is_pinned_committed_active_or_just_used_stays() {
     assert!(!forget(&table, "a"));
     drop(pinned);
     let (fence, _) = table.get_unpinned(key).unwrap();
-    assert!(fence.door.commit(claim, None) && !forget(&table, "a") && !fence.door.settle());
+    assert!(fence.fast_path.commit(claim, None) && !forget(&table, "a") && !fence.fast_path.settle());
     *fence.active() = Some(Box::new(()));
     assert!(!forget(&table, "a"));
     *fence.active() = None;
@@ -146,7 +147,7 @@ fn entries_are_used_again_and_an_old_unpinned_handle_fits_none_of_their_later_fe
     assert!(forget(&table, "first"));
     for n in 0..20_000 {
         raise(&table.get_or_insert(table.key(&n.to_string())));
-        assert!(!old.door.commit(Claim::Token(Token(1)), Some(generation)));
+        assert!(!old.fast_path.commit(Claim::Token(Token(1)), Some(generation)));
         assert!(old.is_removed_from_table(table.key("first").tag()));
         assert!(n < 500 || forget(&table, &(n - 500).to_string()));
     }

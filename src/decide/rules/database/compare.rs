@@ -66,14 +66,14 @@ impl AnyRule for DatabaseRule {
         database && fits(&self.user, &later.user) && same_user()
     }
 
-    fn may_meet(&self, other: &Self) -> bool {
+    fn may_overlap(&self, other: &Self) -> bool {
         let meet = |a: &str, b: &str| fits(a, b) || fits(b, a) || a.contains('*') && b.contains('*');
         let meets_theirs = |mine: &String| other.databases.iter().any(|theirs| meet(mine, theirs));
         (self.fold_case || other.fold_case || self.databases.iter().any(meets_theirs))
             && (meet(&self.user, &other.user) || self.stripped_sources().ne(other.stripped_sources()))
     }
 
-    fn demands(&self) -> RuleConstraints {
+    fn constraints(&self) -> RuleConstraints {
         let mut constraints = RuleConstraints::default();
         let databases: Vec<_> = self
             .databases

@@ -240,11 +240,11 @@ impl AnyRule for HttpRule {
             && self.covers_target(later, &later.conditions.hosts)
     }
 
-    fn may_meet(&self, other: &HttpRule) -> bool {
+    fn may_overlap(&self, other: &HttpRule) -> bool {
         self.path.may_overlap(&other.path) && !self.is_folder_of(other) && !other.is_folder_of(self)
     }
 
-    fn demands(&self) -> RuleConstraints {
+    fn constraints(&self) -> RuleConstraints {
         index_fields::of(self)
     }
 

@@ -200,9 +200,9 @@ fn a_comparison_finds_what_a_look_at_all_pairs_finds() {
         let renames = |old: &HttpRule, new: &HttpRule| {
             new.index <= of_old[old.index]
                 && old.index <= of_new[new.index]
-                && new.may_meet(old)
+                && new.may_overlap(old)
                 && new.naming() != old.naming()
-                && new.demands().may_overlap(&old.demands())
+                && new.constraints().may_overlap(&old.constraints())
         };
         let wanted = before
             .rules
@@ -360,7 +360,7 @@ fn rules_for_other_users_meet_if_only_one_strips_the_token() {
         rule.user = user.into();
         rule.fences[0].strip = strip;
     }
-    assert!(rules[0].may_meet(&rules[1]) && !rules[0].may_meet(&rules[2]));
+    assert!(rules[0].may_overlap(&rules[1]) && !rules[0].may_overlap(&rules[2]));
 }
 
 #[test]
@@ -422,7 +422,9 @@ fn a_request_is_tried_on_one_of_many_rules_that_differ_in_their_paths() {
             text.replace('R', &(n / 30).to_string())
                 .replace('C', &(n % 30).to_string())
         };
-        let constraints: Vec<_> = (0..900).map(|n| rule(&fill(pattern, n), "r").demands()).collect();
+        let constraints: Vec<_> = (0..900)
+            .map(|n| rule(&fill(pattern, n), "r").constraints())
+            .collect();
         let index = RuleIndex::new(&constraints);
         let path = fill(path, 899);
         let value_of = |field: &IndexField| match field {

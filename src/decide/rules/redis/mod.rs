@@ -166,12 +166,12 @@ impl AnyRule for RedisRule {
         commands && reads && self.covers_keys(later)
     }
 
-    fn may_meet(&self, other: &RedisRule) -> bool {
+    fn may_overlap(&self, other: &RedisRule) -> bool {
         let patterns = self.keys.as_ref().zip(other.keys.as_ref());
         patterns.is_none_or(|(mine, theirs)| mine.may_overlap(theirs))
     }
 
-    fn demands(&self) -> RuleConstraints {
+    fn constraints(&self) -> RuleConstraints {
         let of_keys = |keys: &KeyPattern| RuleConstraints::in_parts(&keys.sketch(), b':');
         self.keys.as_ref().map(of_keys).unwrap_or_default()
     }

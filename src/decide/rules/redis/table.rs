@@ -36,9 +36,9 @@ pub(crate) struct CommandSpec {
     /// this. All three are 0 if the command has no keys.
     pub(crate) range: (i64, i64, i64),
     /// The subcommands.
-    pub(crate) below: CommandsByName,
+    pub(crate) subcommands: CommandsByName,
     /// The key's position and use in every call, if the command has exactly one key and never blocks.
-    pub(crate) usual: Option<SingleKeyCommand>,
+    pub(crate) single_key: Option<SingleKeyCommand>,
 }
 
 /// A command that has exactly one key, always in the same place.
@@ -130,7 +130,7 @@ pub(crate) enum KeyAccess {
 /// The keys of a command: the index of each, and how it is used.
 type KeyPositions = SmallVec<(usize, KeyAccess), 4>;
 
-/// The result of [`CommandSpec::touched`].
+/// The result of [`CommandSpec::find_keys`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum KeyLookup {
     /// These words are the keys.
@@ -212,7 +212,7 @@ impl CommandSpec {
     #[inline]
     pub(crate) fn resolve(&self, second: Option<&[u8]>) -> Option<&CommandSpec> {
         match second {
-            Some(second) if !self.below.is_empty() => look_up(&self.below, second),
+            Some(second) if !self.subcommands.is_empty() => look_up(&self.subcommands, second),
             _ => Some(self),
         }
     }
@@ -242,7 +242,7 @@ impl CommandSpec {
         matches!(&*self.name, "eval" | "evalsha" | "fcall") || self.writes() && looks_like_script
     }
 
-    /// The key of every call, if the command always has exactly one. [`CommandSpec::touched`] then finds this key in
+    /// The key of every call, if the command always has exactly one. [`CommandSpec::find_keys`] then finds this key in
     /// each call.
     #[must_use]
     pub(crate) fn one_key(&self) -> Option<SingleKeyCommand> {
@@ -263,7 +263,8 @@ impl CommandSpec {
             },
             [_, _, ..] => return None,
         };
-        let has_one = last == 0 && step > 0 && at > 0 && access != KeyAccess::None && self.below.is_empty();
+        let has_one =
+            last == 0 && step > 0 && at > 0 && access != KeyAccess::None && self.subcommands.is_empty();
         has_one.then_some(SingleKeyCommand {
             key: usize::try_from(at).ok()?,
             write,
@@ -273,7 +274,7 @@ impl CommandSpec {
 
     /// Which words are keys, in a command of `count` words. `words` are those that have arrived.
     #[must_use]
-    pub(crate) fn touched(&self, words: &[&[u8]], count: usize) -> KeyLookup {
+    pub(crate) fn find_keys(&self, words: &[&[u8]], count: usize) -> KeyLookup {
         if let Some(options) = self.options() {
             return match words.len() == count {
                 true => KeyLookup::Keys(options.keys(words)),

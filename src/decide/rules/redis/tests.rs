@@ -381,7 +381,7 @@ fn a_usual_command_has_its_one_key_in_every_call() {
         assert_eq!(one.write, command.writes(), "{command:?}");
         for count in one.key + 1..=words.len() {
             let access = if one.changes { Write } else { Read };
-            let KeyLookup::Keys(keys) = command.touched(&words[..count], count) else {
+            let KeyLookup::Keys(keys) = command.find_keys(&words[..count], count) else {
                 panic!("{command:?}: its key can't be told");
             };
             let keys = keys
@@ -430,7 +430,7 @@ fn command_names_ignore_letter_case() {
     let mut table = CommandTable::default();
     let mut config = command("config", NEITHER, vec![]);
     config
-        .below
+        .subcommands
         .insert(b"set".as_slice().into(), command("config set", NEITHER, vec![]));
     table.add(config);
     table.add(command("get", READ, vec![]));

@@ -401,7 +401,7 @@ impl RuleTerms {
 
     #[inline]
     fn allows(&self, from: &ClientIdentity<'_>) -> bool {
-        self.allow.as_ref().is_none_or(|allow| allow.fits(from))
+        self.allow.as_ref().is_none_or(|allow| allow.allows(from))
     }
 }
 

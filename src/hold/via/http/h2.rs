@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use crate::hold::via::opening::RelaySocket;
 
 pub(super) async fn serve(client: RelaySocket, port: u16) {
-    client.stream.forgive();
+    client.stream.close_on_drop();
     let service = service_fn(move |request| forward(request, port));
     let mut builder = Builder::new(TokioExecutor::new());
     // Raise hyper's limit. It would refuse a larger head by itself, and that failure would not count against the job.

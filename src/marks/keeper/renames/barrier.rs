@@ -84,7 +84,7 @@ impl<'k> RenameBarrier<'k> {
     /// before the reload is still under way. `blocked` are the resources whose higher tokens wait.
     pub(super) fn poll(&mut self, has_old_work: bool, blocked: &BTreeSet<Arc<str>>) -> bool {
         let slot = self.old.active();
-        let fast_path = &self.old.door;
+        let fast_path = &self.old.fast_path;
         let active = slot.as_deref();
         let has_requests = has_old_work && has_requests(fast_path, active);
         let has_doubts = active.is_some_and(|active| active.core().in_doubt(self.keeper.clock.now()) > 0)
@@ -138,7 +138,7 @@ impl<'k> RenameBarrier<'k> {
         }
         self.interrupt_at = Some(now + INTERRUPT_AGAIN_AFTER);
         let mut slot = self.old.active();
-        self.old.door.advance_generation();
+        self.old.fast_path.advance_generation();
         let wakers: Vec<Waker> = slot.iter_mut().flat_map(|active| active.take_wakers()).collect();
         drop(slot);
         wakers.into_iter().for_each(Waker::wake);

@@ -45,7 +45,7 @@ pub struct PrefixSummary {
 
 /// The result of an adoption.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct AdoptionResult {
+pub struct AdoptionResult {
     /// The cluster that the prefix belongs to from now on.
     pub cluster: String,
     /// The cluster that the prefix belonged to before, if any.

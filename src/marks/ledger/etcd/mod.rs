@@ -331,7 +331,7 @@ enum RecoveryRecorder {
 impl EtcdLedger {
     /// Why the term has ended. `None` while it lasts.
     #[must_use]
-    pub fn over(&self) -> Option<String> {
+    pub fn end_reason(&self) -> Option<String> {
         self.term.end_reason()
     }
 

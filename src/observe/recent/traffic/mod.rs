@@ -165,7 +165,7 @@ impl TrafficRecorder {
     fn count(&self, kind: TrafficKey<ShapedText<'_>>, client: IpAddr) {
         let key = self.hasher.hash_one(kind);
         let now = SystemTime::now();
-        let table = &mut *self.tables.mine().lock();
+        let table = &mut *self.tables.local().lock();
         let counted = match table.kinds.get_unless_full(key) {
             Some(counted) => counted,
             None => {
@@ -189,7 +189,7 @@ impl TrafficRecorder {
         for claim in claims.all().filter(|claim| claim.mode == RuleMode::Observe) {
             let ids = shape::forms_in(claim.resource);
             let key = self.hasher.hash_one((claim.rule, claim.fence, &ids));
-            let names = &mut self.tables.mine().lock().names;
+            let names = &mut self.tables.local().lock().names;
             let similar = match names.get_unless_full(key) {
                 Some(similar) => similar,
                 None => names.touch(key, ShareId(claim.rule as u64), || {

@@ -67,7 +67,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
     /// The backend connection that is dedicated to this client, or else an idle one from the pool.
     fn idle_connection(&mut self, plan: &RequestPlan<'a>, flight: &Flight<'_>) -> Option<UpstreamConn> {
         match self.space.dedicated_conn.take() {
-            Some(mut own) => own.again().then_some(own),
+            Some(mut own) => own.reuse().then_some(own),
             None if plan.facts.connection_auth => None,
             None => self.core.pool.take_for(self.priority(plan, flight)),
         }

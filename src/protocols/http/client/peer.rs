@@ -66,7 +66,7 @@ impl HttpPeer {
         let peer = HttpPeer {
             address: source,
             forwarded_for: host.to_string(),
-            has_tls: stream.secured().is_some(),
+            has_tls: stream.tls_state().is_some(),
             version: "1.1",
             cert: stream.peer_names().map(Arc::new),
             host,

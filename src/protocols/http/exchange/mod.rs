@@ -349,7 +349,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         };
         if self.is_sent || self.stop_sending && flight.is_committed() {
             Ok(())
-        } else if !flight.may_go_on() {
+        } else if !flight.may_send() {
             Err(self.not_owner())
         } else if flight.is_current() || flight.is_committed() && self.commits_at_first_byte {
             Ok(())

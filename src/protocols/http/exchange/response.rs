@@ -295,7 +295,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         conn.inbox.release();
         if bound {
             conn.bind();
-            conn.rest(now);
+            conn.set_idle(now);
             self.conn = Some(conn);
         } else {
             self.core.pool.put_for(self.request.priority, conn, now);

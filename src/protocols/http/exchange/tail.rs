@@ -109,6 +109,6 @@ impl<S: ClientSide> HttpExchange<'_, '_, S> {
         let Some(conn) = &self.conn else { return 0 };
         let before = usize::try_from((end - 1).saturating_sub(conn.sent())).unwrap_or(usize::MAX);
         // After a partial write of a TLS record, `sent` counts too much. That record has to be completed as it is.
-        before.max(conn.stream().sealed())
+        before.max(conn.stream().sealed_len())
     }
 }

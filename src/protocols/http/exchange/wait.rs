@@ -220,7 +220,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         if let Some(flight) = &self.flight
             && (!flight.is_committed() || self.needs_graceful_cut())
         {
-            return Err(match flight.may_go_on() {
+            return Err(match flight.may_send() {
                 false => self.not_owner(),
                 // A flight with a current token is cut only at the end of a shutdown.
                 true if flight.is_current() => self.cut(FlightCut::NotOwner),

@@ -83,7 +83,7 @@ impl Http1Connection<'_> {
         for buf in [&mut self.side.inbox, &mut self.space.outbox, &mut self.side.reply] {
             buf.release();
         }
-        self.side.stream.rest(true);
+        self.side.stream.set_idle(true);
         self.idle.set_idle();
         // Check for a shutdown after `set_idle`. A shutdown that began earlier has not seen this connection as idle.
         if self.serving.gate.phase.is_closed() {
@@ -101,7 +101,7 @@ impl Http1Connection<'_> {
         if !self.idle.begin_request() {
             return false;
         }
-        self.side.stream.rest(false);
+        self.side.stream.set_idle(false);
         ready
     }
 

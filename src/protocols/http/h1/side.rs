@@ -196,7 +196,7 @@ impl ClientSide for Http1Side {
     }
 
     fn wait_until_gone(&mut self) -> impl Future<Output = ()> + Send {
-        self.stream.left()
+        self.stream.wait_until_peer_leaves()
     }
 
     fn send_interim_response(&mut self, head: &ResponseHead<'_, '_>) {
@@ -284,7 +284,7 @@ impl ClientSide for Http1Side {
                 .spliced
                 .pipe()
                 .ok_or(io::ErrorKind::WouldBlock)?
-                .pour(&self.stream)?;
+                .drain_to(&self.stream)?;
             self.spliced.finish(&mut self.reply);
             return Ok(taken);
         }

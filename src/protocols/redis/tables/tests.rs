@@ -30,7 +30,7 @@ fn keys(command: &CommandSpec, call: &str) -> String {
     let show = |(at, access): &(usize, KeyAccess)| {
         words[*at].escape_ascii().to_string() + if *access == KeyAccess::Write { "!" } else { "" }
     };
-    match command.touched(&words, words.len()) {
+    match command.find_keys(&words, words.len()) {
         KeyLookup::Keys(keys) => keys.iter().map(show).collect::<Vec<_>>().join(" "),
         KeyLookup::Unclear => "?".into(),
         KeyLookup::Later => panic!("all words are there"),
@@ -184,11 +184,11 @@ fn earlier_servers_do_not_say_which_keys_are_only_read() {
 fn keys_after_a_large_value_are_waited_for() {
     let table = redis_7();
     let words: [&[u8]; 2] = [b"X", b"a"];
-    let touched = |name, count| entry(&table, name).touched(&words, count);
+    let touched = |name, count| entry(&table, name).find_keys(&words, count);
     assert!(matches!(touched("set", 3), KeyLookup::Keys(keys) if keys.len() == 1));
     assert!(matches!(touched("mset", 3), KeyLookup::Keys(keys) if keys.len() == 1));
     assert_eq!(touched("mset", 5), KeyLookup::Later);
     assert_eq!(touched("sort", 4), KeyLookup::Later);
     let words: [&[u8]; 8] = [b"X", b"a", b"1", b"2", b"3", b"km", b"STORE", b"b"];
-    assert_eq!(like("georadius").touched(&words, 11), KeyLookup::Later);
+    assert_eq!(like("georadius").find_keys(&words, 11), KeyLookup::Later);
 }

@@ -19,12 +19,12 @@ pub(super) fn add_subcommands(command: &mut CommandSpec) {
     let Some((_, names)) = SUBCOMMANDS.iter().find(|(name, _)| **name == *command.name) else {
         return;
     };
-    command.usual = None;
+    command.single_key = None;
     let whole = command.clone();
     for name in names.split(' ').chain(["help"]) {
         let mut below = whole.clone();
         below.name = format!("{} {name}", whole.name).into();
-        command.below.insert(name.as_bytes().into(), below);
+        command.subcommands.insert(name.as_bytes().into(), below);
     }
 }
 

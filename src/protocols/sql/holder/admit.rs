@@ -75,7 +75,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
                 &self.claims,
                 entrance,
                 &mut alarm,
-                client.left()
+                client.wait_until_peer_leaves()
             ));
             let at_once = session.and_then(|session| {
                 self.keeper.admit_beside(entering.as_mut(), || {

@@ -180,7 +180,7 @@ pub(crate) async fn authenticate(
         login.user = rule.user_for_server(holder.login()).into_bytes();
     }
     packets
-        .send_server(server, &login.to_payload(server.stream().secured().is_some()))
+        .send_server(server, &login.to_payload(server.stream().tls_state().is_some()))
         .await?;
     if let Some(report) = holder.requested_report(QUESTION_ATTRIBUTE) {
         // The report is sent first, because MySQL's plugin `connection_control` delays each failed login longer.
@@ -218,7 +218,7 @@ pub(crate) async fn authenticate(
     if let Err(end) = admitted {
         // Without this, the server would log a broken connection.
         let _best_effort = send_server(server, MysqlConversation::QUIT).await;
-        server.stream().forgive();
+        server.stream().close_on_drop();
         return Err(end);
     }
     let fencing = holder
@@ -249,7 +249,7 @@ async fn use_if_it_exists(
         return Ok(());
     }
     let _best_effort = send_server(server, MysqlConversation::QUIT).await;
-    server.stream().forgive();
+    server.stream().close_on_drop();
     packets
         .send_client(client, &response)
         .await
@@ -265,7 +265,7 @@ async fn end_password_check(
     while !matches!(packets.read_server(server).await?.first(), Some(&(OK | ERR))) {
         packets.send_server(server, &[]).await?;
     }
-    server.stream().forgive();
+    server.stream().close_on_drop();
     Ok(())
 }
 

@@ -34,9 +34,9 @@ pub(crate) async fn convert(
     nonce: &[u8],
 ) -> Result<Vec<u8>, SqlSessionEnd> {
     let stream = server.stream();
-    let takes_clear_text = stream.secured().is_some() || stream.peer_address().is_none();
+    let takes_clear_text = stream.tls_state().is_some() || stream.peer_address().is_none();
     // The command `fencegate hold` on this host may terminate the client's TLS, so a local client may have TLS too.
-    let may_have_tls = client.stream.secured().is_some() || client.stream.is_local();
+    let may_have_tls = client.stream.tls_state().is_some() || client.stream.is_local();
     match (
         takes_clear_text,
         response == ASKS_FOR_KEY,

@@ -49,7 +49,7 @@ impl<'a> AuthenticationRelay<'a> {
                 next = from_server(self.server) => next?,
                 response = from_client(self.client), if is_asked => {
                     // A client without a password leaves here. Close gracefully, because the server would log a reset.
-                    let response = response.inspect_err(|_| self.server.stream().forgive())?;
+                    let response = response.inspect_err(|_| self.server.stream().close_on_drop())?;
                     send_server(self.server, &message(b'p', &response)).await?;
                     is_asked = false;
                     continue;
@@ -67,7 +67,7 @@ impl<'a> AuthenticationRelay<'a> {
                     self.client.send(&std::mem::take(&mut unsent)).await?;
                     self.without_binding()
                         .await
-                        .inspect_err(|_| self.server.stream().forgive())?;
+                        .inspect_err(|_| self.server.stream().close_on_drop())?;
                     continue;
                 }
                 (b'R', [0, 0, 0, code, ..]) => is_asked = !matches!(*code, SUCCESS | SASL_FINAL),
@@ -93,7 +93,7 @@ impl<'a> AuthenticationRelay<'a> {
         let of_server = self
             .server
             .stream()
-            .secured()
+            .tls_state()
             .and_then(|tls| tls.peer_certificates()?.first());
         let is_same = self
             .gate
@@ -101,7 +101,7 @@ impl<'a> AuthenticationRelay<'a> {
             .tls
             .as_ref()
             .zip(of_server)
-            .is_some_and(|(own, other)| own.shows(other));
+            .is_some_and(|(own, other)| own.presents(other));
         !is_same && memmem::find(offered, b"-PLUS\0").is_some()
     }
 
@@ -116,7 +116,7 @@ impl<'a> AuthenticationRelay<'a> {
         if response.get(SCRAM.len() + 4) != Some(&b'y') {
             return send_server(self.server, &message(b'p', &response)).await;
         }
-        if !self.gate.settings.options.ask_for_password || self.client.stream.secured().is_none() {
+        if !self.gate.settings.options.ask_for_password || self.client.stream.tls_state().is_none() {
             let detail = "channel binding can't work, because fencegate and the server have different certificates; \
                           connect with channel_binding=disable";
             return Err(SqlSessionEnd::new(Reason::NotAllowed, detail));

@@ -58,7 +58,7 @@ async fn negotiate(
 ) -> Result<StartupRequest, SqlSessionEnd> {
     let listener = &holder.gate().listener;
     let rules = &holder.gate().settings.rules;
-    let needs_tls = listener.tls.is_some() && client.stream.secured().is_none();
+    let needs_tls = listener.tls.is_some() && client.stream.tls_state().is_none();
     let passes_tls = listener.tls.is_none()
         && listener.upstream.tls.is_none()
         && rules.reads_only_tlvs()

@@ -70,7 +70,7 @@ impl PolledServer for PostgresRolePoller {
 
     async fn open(&self) -> Result<OwnPostgresConn, PollError> {
         let mut stream = upstream::connect(&self.upstream.without_tls()).await?;
-        stream.forgive();
+        stream.close_on_drop();
         if let Some(tls) = &self.upstream.tls {
             stream = match postgres::offers_tls(&mut stream).await? {
                 Some(true) => tls.upgrade(stream).await?,

@@ -105,7 +105,7 @@ impl SessionSettings {
         let mut sets_token = false;
         let (leading, others): (Vec<_>, Vec<_>) = assignments
             .iter()
-            .partition(|set| set.way == AssignmentKind::Leading);
+            .partition(|set| set.kind == AssignmentKind::Leading);
         for assignment in leading {
             match self.change(&mut login, holder.rule(), assignment) {
                 Ok(is_token) => sets_token |= is_token,
@@ -140,16 +140,16 @@ impl SessionSettings {
         let mut login = holder.login().clone();
         match self.change(&mut login, holder.rule(), assignment) {
             // Other sessions would get this token, and the gate would never see it.
-            Ok(true) if assignment.way == AssignmentKind::Stored => {}
+            Ok(true) if assignment.kind == AssignmentKind::Stored => {}
             Ok(_) if !holder.would_change(&login) => return Ok(()),
             Err(refusal)
-                if assignment.way != AssignmentKind::Function && refusal.reason == Reason::NotAllowed =>
+                if assignment.kind != AssignmentKind::Function && refusal.reason == Reason::NotAllowed =>
             {
                 return holder.refuse_if_enforced(refusal);
             }
             Ok(_) | Err(_) => {}
         }
-        let subject = match assignment.way {
+        let subject = match assignment.kind {
             AssignmentKind::Stored => "ALTER ... SET",
             AssignmentKind::Function => "set_config or pg_settings",
             AssignmentKind::Local => "SET LOCAL",

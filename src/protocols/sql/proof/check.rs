@@ -119,8 +119,8 @@ pub(crate) async fn admit<'k, D: SessionQueries>(
     // The fences that count are those of the latest rules.
     holder.take_new_rules();
     let (_, keeper, claims) = holder.parts();
-    let may_wait =
-        claims.verdict() == Verdict::Compare && keeper.quick(&resource_claims_of(claims), false).is_none();
+    let may_wait = claims.verdict() == Verdict::Compare
+        && keeper.try_admit(&resource_claims_of(claims), false).is_none();
     match may_wait || ProofState::has_new_orphans(holder) && holder.has_token() {
         true => Box::pin(admit_while_probing(holder, client, conn)).await,
         false => holder.admit(client).await,

@@ -78,10 +78,10 @@ impl RelayBuf {
         client: Option<&NetStream>,
     ) -> SendOutcome {
         if let Some(pipe) = &mut self.pipe {
-            return conn.pour(flight, pipe);
+            return conn.relay_spliced(flight, pipe);
         }
         let full = self.is_full();
-        let sent = conn.carry(flight, &mut self.buf);
+        let sent = conn.relay_buffered(flight, &mut self.buf);
         if full
             && matches!(sent, SendOutcome::All)
             && let Some(client) = client
@@ -94,7 +94,7 @@ impl RelayBuf {
     /// One write to the client.
     pub(crate) fn write_client(&mut self, client: &mut NetStream, backend: &NetStream) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
-            return pipe.pour(client);
+            return pipe.drain_to(client);
         }
         let full = self.is_full();
         let taken = client.try_write(self.buf.filled())?;

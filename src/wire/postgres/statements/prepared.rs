@@ -217,8 +217,8 @@ impl PreparedStatements {
 
 impl SettingAssignment {
     pub(super) fn make_later(&mut self) {
-        if self.way == AssignmentKind::Leading {
-            self.way = AssignmentKind::Later;
+        if self.kind == AssignmentKind::Leading {
+            self.kind = AssignmentKind::Later;
         }
     }
 }

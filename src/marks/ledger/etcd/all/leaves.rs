@@ -93,7 +93,7 @@ pub(super) fn pending_changes(response: Option<TxnOpResponse>) -> Vec<ResourceOu
 
 fn outcome_with_pending_change(kv: &KeyValue) -> Option<ResourceOutcome> {
     let view = ResourceView {
-        want: Some((read_pending_change(kv).ok()?.0, Revision(kv.mod_revision()))),
+        pending: Some((read_pending_change(kv).ok()?.0, Revision(kv.mod_revision()))),
         ..ResourceView::default()
     };
     Some(ResourceOutcome {

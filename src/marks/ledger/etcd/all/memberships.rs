@@ -69,14 +69,16 @@ impl MembershipSlot {
     pub(super) fn pending_change(&self) -> Option<PendingChange> {
         self.membership
             .view()
-            .want
+            .pending
             .map(|(pending_change, _)| pending_change)
     }
 
-    /// Applies a pending change from the watch of etcd. Returns what [`Membership::hear`] does: whether to pass it on.
+    /// Applies a pending change from the watch of etcd. Returns what [`Membership::on_pending_change`] does: whether to pass it on.
     fn apply_pending_change(&mut self, pending: RosterChange) -> bool {
-        let is_new = self.membership.hear(pending.pending_change, pending.revision);
-        if self.membership.view().want == Some((pending.pending_change, pending.revision)) {
+        let is_new = self
+            .membership
+            .on_pending_change(pending.pending_change, pending.revision);
+        if self.membership.view().pending == Some((pending.pending_change, pending.revision)) {
             self.raisers.pending = pending.raised_by;
         }
         is_new
@@ -244,7 +246,7 @@ impl MembershipTable {
         if let Some((pending_change, _)) = slot
             .membership
             .view()
-            .want
+            .pending
             .filter(|_| is_new || slot.membership.is_joined())
             && let Some(keeper) = self.registration.keeper()
         {
@@ -282,7 +284,7 @@ impl MembershipTable {
     pub(super) fn next_leave(&mut self) -> Option<ResourceId> {
         loop {
             let id = self.leaves.pop()?;
-            if matches!(self.take_plan(id), PlannedStep::Do(planned_ops) if planned_ops == [PlannedOp::Unuse])
+            if matches!(self.take_plan(id), PlannedStep::Do(planned_ops) if planned_ops == [PlannedOp::DeleteUsage])
             {
                 return Some(id);
             }
@@ -343,14 +345,14 @@ impl MembershipTable {
         let is_own_work =
             |at: Revision| at == commit.revision && self.slot(id).membership.proposed_token().is_some();
         let has_raised = view.mark.is_some_and(|(_, at)| is_own_work(at));
-        let wrote_pending_change = view.want.is_some_and(|(_, at)| is_own_work(at));
-        if view.want.is_none()
+        let wrote_pending_change = view.pending.is_some_and(|(_, at)| is_own_work(at));
+        if view.pending.is_none()
             && let Entry::Occupied(known) = self.registration.roster.borrow_mut().pending_changes.entry(id)
             && known.get().revision <= commit.revision
         {
             known.remove();
         }
-        let join_result = self.with_membership(id, |membership, context| membership.see(view, context));
+        let join_result = self.with_membership(id, |membership, context| membership.on_view(view, context));
         self.slots
             .entry(id)
             .and_modify(|slot| slot.update_raisers(raised_by.clone()));
@@ -479,7 +481,7 @@ impl MembershipTable {
             wait.is_some_and(|wait| wait <= tolerated())
         };
         let context = PlanContext {
-            me: registration.id,
+            own_id: registration.id,
             floor: self
                 .floors
                 .floor_for(name, slot.format)

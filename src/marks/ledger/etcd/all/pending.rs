@@ -57,7 +57,7 @@ async fn read(registration: &Registration, names: &[String]) -> Option<Vec<Waiti
             Some(WaitingChange {
                 resource: resource_txn.name.to_owned(),
                 mark: view.mark.map(|(level, _)| level),
-                pending_change: view.want?.0,
+                pending_change: view.pending?.0,
                 why: Some(why_waiting(registration, resource_txn.name, &view)).filter(|why| !why.is_empty()),
             })
         });

@@ -28,7 +28,7 @@ impl ResourceRaisers {
         let pending = self
             .pending
             .as_ref()
-            .filter(|_| planned_ops.contains(&PlannedOp::Unwant));
+            .filter(|_| planned_ops.contains(&PlannedOp::DeletePendingChange));
         self.own
             .iter()
             .chain(pending)

@@ -128,7 +128,7 @@ impl<'s> ResourceTxn<'s> {
         if let Some(level) = written_mark(planned_ops) {
             let view = ResourceView {
                 mark: Some((level, revision)),
-                is_user: planned_ops.contains(&PlannedOp::Use),
+                is_user: planned_ops.contains(&PlannedOp::PutUsage),
                 ..ResourceView::default()
             };
             return Ok(ResourceOutcome {
@@ -144,7 +144,7 @@ impl<'s> ResourceTxn<'s> {
             view.mark = Some((read_level(kv)?, at(kv)));
         }
         if let Some(kv) = pending_change.first() {
-            view.want = Some((read_pending_change(kv)?.0, at(kv)));
+            view.pending = Some((read_pending_change(kv)?.0, at(kv)));
         }
         for kv in &uses {
             match self.keys.parse_usage_key(kv.key()).ok_or_else(mismatch)? {
@@ -195,14 +195,14 @@ impl<'s> ResourceTxn<'s> {
                         .or_else(self.planned_ops(otherwise)),
                 )
             }
-            PlannedOp::Use => TxnOp::put(keys.usage_record(self.id, self.me), "", None),
-            PlannedOp::Unuse => TxnOp::delete(keys.usage_record(self.id, self.me), None),
+            PlannedOp::PutUsage => TxnOp::put(keys.usage_record(self.id, self.me), "", None),
+            PlannedOp::DeleteUsage => TxnOp::delete(keys.usage_record(self.id, self.me), None),
             PlannedOp::Clear(gate) => TxnOp::delete(keys.usage_record(self.id, *gate), None),
             PlannedOp::Mark(level) => {
                 TxnOp::put(keys.mark(self.name), write_level(*level, raiser(*level)), None)
             }
             PlannedOp::Audit => TxnOp::put(keys.audit(audit().0), audit().1, None),
-            PlannedOp::Want(pending_change) => {
+            PlannedOp::PutPendingChange(pending_change) => {
                 let raised_by = match *pending_change {
                     PendingChange::Raise(level) => raiser(level),
                     PendingChange::Reset(..) => None,
@@ -213,7 +213,7 @@ impl<'s> ResourceTxn<'s> {
                     None,
                 )
             }
-            PlannedOp::Unwant => TxnOp::delete(keys.pending_change(self.id), None),
+            PlannedOp::DeletePendingChange => TxnOp::delete(keys.pending_change(self.id), None),
         }
     }
 
@@ -226,7 +226,9 @@ impl<'s> ResourceTxn<'s> {
                 Compare::value(mark(), CompareOp::Greater, order_prefix(format, least)),
                 Compare::value(mark(), CompareOp::Less, order_prefix(format, above)),
             ],
-            TxnCondition::WantIs(revision) => vec![revision_is(keys.pending_change(self.id), revision.0)],
+            TxnCondition::PendingChangeIs(revision) => {
+                vec![revision_is(keys.pending_change(self.id), revision.0)]
+            }
             #[cfg(fence_mistakes)]
             TxnCondition::NoOthers if crate::mistakes::makes("raise-ignores-users") => Vec::new(),
             TxnCondition::NoOthers => {

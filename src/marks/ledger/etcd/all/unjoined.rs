@@ -82,11 +82,11 @@ pub(super) async fn raise(
         )?;
         let at = |revision: Option<Revision>| revision.unwrap_or_default();
         let mark_at = at(view.mark.map(|mark| mark.1));
-        let pending_change_at = at(view.want.map(|pending_change| pending_change.1));
+        let pending_change_at = at(view.pending.map(|pending_change| pending_change.1));
         if !planned_ops.is_empty() && mark_at.max(pending_change_at).0 == response.origin()?.revision {
             return Ok(raised);
         }
-        let (highest, is_pending) = match (view.want, view.mark) {
+        let (highest, is_pending) = match (view.pending, view.mark) {
             (Some((PendingChange::Raise(level), _)), _) => (level, true),
             (None, Some((level, _))) => (level, false),
             (Some((PendingChange::Reset(..), _)), _) | (None, None) => return Ok(None),
@@ -100,19 +100,19 @@ pub(super) async fn raise(
         let level = higher.unwrap_or(highest);
         let unchanged = vec![
             TxnCondition::MarkIs(mark_at),
-            TxnCondition::WantIs(pending_change_at),
+            TxnCondition::PendingChangeIs(pending_change_at),
         ];
         resource_txn.lost_at = registration.roster.borrow().lost_at;
         let is_free = view.others.is_empty() && !lost::is_blocked(registration, name, RaiseWait::Over);
         planned_ops = vec![match (is_free, raised.is_some()) {
             (true, is_raised) if is_raised || is_pending => PlannedOp::If(
                 [unchanged, vec![TxnCondition::NoOthers]].concat(),
-                vec![PlannedOp::Mark(level), PlannedOp::Unwant],
+                vec![PlannedOp::Mark(level), PlannedOp::DeletePendingChange],
                 Vec::new(),
             ),
             (false, true) => PlannedOp::If(
                 unchanged,
-                vec![PlannedOp::Want(PendingChange::Raise(level))],
+                vec![PlannedOp::PutPendingChange(PendingChange::Raise(level))],
                 Vec::new(),
             ),
             (true | false, _) => return Ok(None),

@@ -14,7 +14,7 @@ pub(super) fn why_waiting(registration: &Registration, name: &str, view: &Resour
     const SHOWN_MAX: usize = 3;
     let roster = registration.roster.borrow();
     let unrecorded = registration.unrecorded_users(&roster, Some(name), RaiseWait::Over);
-    let resetter = view.want.and_then(|(pending_change, _)| match pending_change {
+    let resetter = view.pending.and_then(|(pending_change, _)| match pending_change {
         PendingChange::Reset(_, by) if by != registration.id && view.others.is_empty() => Some(by),
         PendingChange::Reset(..) | PendingChange::Raise(_) => None,
     });

@@ -271,7 +271,7 @@ impl CommandInput {
     /// How much memory the commands need that were not taken yet.
     #[inline]
     pub(crate) fn held(&self) -> usize {
-        self.bytes.len() + self.parser.known().map_or(0, |known| known.come * WORD_BYTES)
+        self.bytes.len() + self.parser.known().map_or(0, |known| known.arrived * WORD_BYTES)
     }
 
     pub(crate) fn shrink(&mut self) {

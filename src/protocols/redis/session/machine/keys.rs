@@ -18,7 +18,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             CommandExtent::Whole { .. } => words.len(),
             CommandExtent::Part { words, .. } => words,
         };
-        command.keys = match (entry.map(|entry| entry.touched(words, count)), command.extent) {
+        command.keys = match (entry.map(|entry| entry.find_keys(words, count)), command.extent) {
             (Some(KeyLookup::Keys(places)), _) => CommandKeys::At(places),
             (_, CommandExtent::Whole { .. }) => {
                 return Ok(StageOutcome::Wait(CommandNeed::Keys, CommandStage::Judge));

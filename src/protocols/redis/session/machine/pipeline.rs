@@ -103,7 +103,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let mut with_one_key = |name| {
             if found.0 != name {
                 let entry = table.find(name, None);
-                let usual = entry.and_then(|entry| entry.usual.filter(|usual| usual.key == 1));
+                let usual = entry.and_then(|entry| entry.single_key.filter(|usual| usual.key == 1));
                 found = (name, entry.zip(usual));
             }
             found.1

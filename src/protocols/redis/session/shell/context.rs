@@ -270,6 +270,6 @@ impl MachineFlight for Flight<'_> {
 
     #[inline]
     fn settle(&mut self) {
-        self.settle_here();
+        self.settle_in_place();
     }
 }

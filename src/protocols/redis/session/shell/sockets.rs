@@ -27,7 +27,7 @@ impl RedisShell<'_> {
             tracing::debug!(%error, "no more commands can be sent to the store");
         }
         let moved = !matches!(result, SendOutcome::Blocked);
-        let is_sealed = conn.stream().sealed() > 0;
+        let is_sealed = conn.stream().sealed_len() > 0;
         self.machine
             .on_sent(result, conn.sent(), is_sealed, Instant::now());
         moved

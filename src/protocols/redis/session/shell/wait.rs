@@ -187,7 +187,7 @@ impl RedisShell<'_> {
         let reads = wake_on == WakeOn::Input && !machine.is_ending();
         let mut is_shut = false;
         let mut has_left = false;
-        let mut left = pin!(client.stream.left());
+        let mut left = pin!(client.stream.wait_until_peer_leaves());
         let woken = poll_fn(|cx| {
             if let Poll::Ready(done) = also(cx) {
                 return Poll::Ready(Ok(ShellWakeup::Ready(done)));

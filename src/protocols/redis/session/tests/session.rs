@@ -271,7 +271,7 @@ impl Session {
         let (requests, outbox) = self.machine.unsent(self.socket.sent());
         let result = queued::send(&mut self.socket, requests, outbox);
         let is_cut = matches!(result, SendOutcome::Cut(_));
-        let is_sealed = self.socket.sealed() > 0;
+        let is_sealed = self.socket.sealed_len() > 0;
         self.machine
             .on_sent(result, self.socket.sent(), is_sealed, env.now);
         let marks = self.machine.context.fences.borrow().marks;

@@ -25,7 +25,7 @@ impl SendSocket for ServerSocket {
         self.sent
     }
 
-    fn sealed(&self) -> usize {
+    fn sealed_len(&self) -> usize {
         self.record.len()
     }
 

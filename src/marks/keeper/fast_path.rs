@@ -1,7 +1,7 @@
 //! The fast path of admission, and the other checks of a request that never wait.
 //!
 //! Nearly every request has the current token of each of its resources. It then gets its [`Flight`], the right to be
-//! sent, from [`Keeper::quick`]. Any other request takes the slow path, [`Keeper::admit`], for example to *raise* a
+//! sent, from [`Keeper::try_admit`]. Any other request takes the slow path, [`Keeper::admit`], for example to *raise* a
 //! resource to a higher token. A *claim* is one resource of a request, with the token that the request has for it.
 
 use std::slice;
@@ -17,12 +17,12 @@ impl Keeper {
     /// The fast path: admits a request if all its tokens are current. It takes no lock and never waits. `None` means
     /// that the request needs [`Keeper::admit`].
     #[must_use]
-    pub fn quick<'k>(self: &'k Arc<Self>, claims: &[FenceClaim<'_>], write: bool) -> Option<Flight<'k>> {
+    pub fn try_admit<'k>(self: &'k Arc<Self>, claims: &[FenceClaim<'_>], write: bool) -> Option<Flight<'k>> {
         if !self.is_owner() || self.renames.blocks_any(claims) {
             return None;
         }
         if !write {
-            return self.quick_read(claims);
+            return self.try_admit_read(claims);
         }
         let fence_refs: Option<FenceRefs> = claims
             .iter()
@@ -31,25 +31,25 @@ impl Keeper {
         Some(Flight::new(self, fence_refs?, write))
     }
 
-    /// [`Keeper::quick`] for one claim. `before` is an earlier flight with the same resource and token, if there is
+    /// [`Keeper::try_admit`] for one claim. `before` is an earlier flight with the same resource and token, if there is
     /// one. It saves the lookup of the resource.
     #[must_use]
-    pub fn quick_one<'k>(
+    pub fn try_admit_one<'k>(
         self: &'k Arc<Self>,
         fence_claim: &FenceClaim<'_>,
         write: bool,
         before: Option<&Flight<'k>>,
     ) -> Option<Flight<'k>> {
         let mut flight = Flight::unfenced();
-        self.quick_into(&mut flight, fence_claim, write, before)
+        self.try_admit_into(&mut flight, fence_claim, write, before)
             .then_some(flight)
     }
 
-    /// Like [`Keeper::quick_one`], but binds an unfenced flight in place, because moving a new flight stalls the processor
+    /// Like [`Keeper::try_admit_one`], but binds an unfenced flight in place, because moving a new flight stalls the processor
     /// (`cargo bench --bench peers -- redis-p16`). After `false`, the request must not be sent with that flight.
     #[inline(always)]
     #[must_use]
-    pub(crate) fn quick_into<'k>(
+    pub(crate) fn try_admit_into<'k>(
         self: &'k Arc<Self>,
         flight: &mut Flight<'k>,
         fence_claim: &FenceClaim<'_>,
@@ -62,7 +62,7 @@ impl Keeper {
     }
 
     /// The fast path for a read. The read is not registered at its fences, because no raise waits for it.
-    fn quick_read<'k>(self: &'k Arc<Self>, claims: &[FenceClaim<'_>]) -> Option<Flight<'k>> {
+    fn try_admit_read<'k>(self: &'k Arc<Self>, claims: &[FenceClaim<'_>]) -> Option<Flight<'k>> {
         let is_open = |fence_claim: &FenceClaim<'_>| self.fences.open_ref(fence_claim).is_some();
         match claims {
             [] => Some(Flight::unfenced()),
