@@ -175,7 +175,7 @@ impl EventBus {
         let event = GateEvent {
             sequence: state.next,
             at_ms: wall_ms(),
-            kind: kind,
+            kind,
             remarks: remarks.clone(),
         };
         state.kept.push_back(Arc::new(event));

@@ -9,13 +9,11 @@ use super::head::{HeaderStorage, ends_lines_with_crlf};
 use super::{BodyFraming, HttpVersion};
 use crate::wire::report::{ACCESS_FIELD, FENCING_FIELD, FencingStatus, RequestAccess};
 
-/// A response's head. Names, values and reason are the bytes as they came.
+/// A response's head. Names and values are the bytes as they came.
 #[derive(Debug)]
 pub struct ResponseHead<'h, 'b> {
     /// The status, 100 to 999.
     pub status: u16,
-    /// The reason phrase, possibly empty.
-    pub reason: &'b [u8],
     /// All fields in their order, also those that are not forwarded.
     pub(crate) fields: &'h [Header<'b>],
     /// How the body ends, given the request's method.
@@ -127,7 +125,6 @@ pub fn parse_response<'h, 'b>(
     };
     Ok(ResponseHead {
         status,
-        reason: reason(head),
         fields,
         framing,
         keep_alive: hop_fields.stays_open(version) && framing != BodyFraming::UntilClose,
@@ -146,10 +143,4 @@ fn from_httparse_error(error: httparse::Error) -> ResponseError {
         Error::HeaderName | Error::HeaderValue => "a malformed field",
         Error::NewLine | Error::Status | Error::Token | Error::Version => "the status line is malformed",
     })
-}
-
-/// The bytes after `HTTP/1.1 200 `, up to the line's end.
-fn reason(head: &[u8]) -> &[u8] {
-    let end = memchr::memchr(b'\r', head).unwrap_or(head.len());
-    head.get(13..end).unwrap_or_default()
 }

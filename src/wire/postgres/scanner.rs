@@ -334,11 +334,7 @@ impl PostgresScanState {
 impl SettingAssignment {
     pub(super) fn new(mut name: Vec<u8>, value: AssignedValue, kind: AssignmentKind) -> SettingAssignment {
         name.make_ascii_lowercase();
-        SettingAssignment {
-            name,
-            value,
-            kind: kind,
-        }
+        SettingAssignment { name, value, kind }
     }
 
     /// An assignment by `set_config`.

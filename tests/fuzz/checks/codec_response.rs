@@ -46,8 +46,8 @@ fn check_head(raw: &[u8], method: &str) -> Option<BodyFraming> {
     let head = parse_response(raw, method, &mut storage).ok()?;
     let received = plain::head(raw).unwrap_or_else(|| panic!("the simple reader can't read {}", shown(raw)));
     assert_eq!(
-        status(&received),
-        Some((head.status, head.reason)),
+        status(&received).map(|(status, _reason)| status),
+        Some(head.status),
         "{}",
         shown(raw)
     );
@@ -111,7 +111,7 @@ fn check_written(head: &ResponseHead<'_, '_>, received: &PlainHead, method: &str
     );
     let sent = plain::head(&out).unwrap_or_else(|| panic!("the simple reader can't read {}", shown(&out)));
     assert!(sent.first.starts_with(b"HTTP/1.1 "));
-    assert_eq!(status(&sent), Some((head.status, head.reason)));
+    assert_eq!(status(&sent), status(received));
     assert_eq!(
         sent.response_body(method, head.status),
         Some(framing(options.body)),
@@ -134,10 +134,7 @@ fn check_written(head: &ResponseHead<'_, '_>, received: &PlainHead, method: &str
     let mut storage = HeaderStorage::with_limit(usize::MAX);
     let again =
         parse_response(&out, method, &mut storage).unwrap_or_else(|error| panic!("{error}: {}", shown(&out)));
-    assert_eq!(
-        (again.status, again.reason, again.framing),
-        (head.status, head.reason, options.body)
-    );
+    assert_eq!((again.status, again.framing), (head.status, options.body));
     if !again.is_interim() && head.status != 101 {
         let open = !options.close && options.body != BodyFraming::UntilClose;
         assert_eq!(again.keep_alive, open, "{}", shown(&out));

@@ -278,7 +278,11 @@ fn no_byte_of_the_job_goes_to_a_server_that_does_not_answer_as_a_gate() {
         came
     });
     let script = format!("job plain {} || true", node.port);
-    assert_ends(run(&mut hold(1, &catch, &script)), 76, "version 0.7");
+    assert_ends(
+        run(&mut hold(1, &catch, &script)),
+        76,
+        "has not answered as a gate does",
+    );
     assert!(!came.join().unwrap().ends_with(b"plain") && node.came().is_empty());
 }
 

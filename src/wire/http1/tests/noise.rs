@@ -163,11 +163,7 @@ fn a_mutated_answer_is_lost_or_goes_on_with_the_same_reading() {
             assert_eq!(find_head_end(&out, 0), Some(out.len()), "{raw:?}");
             let mut storage = HeaderStorage::new();
             let again = parse_response(&out, "PUT", &mut storage).unwrap();
-            assert_eq!(
-                (again.status, again.framing, again.reason),
-                (head.status, body, head.reason),
-                "{raw:?}"
-            );
+            assert_eq!((again.status, again.framing), (head.status, body), "{raw:?}");
         }
     }
     assert!(taken > 300, "{taken} taken");

@@ -166,18 +166,15 @@ fn whether_the_backend_keeps_its_connection_is_read() {
     let facts = |raw: &str| {
         let mut storage = HeaderStorage::new();
         let head = parse_response(raw.as_bytes(), "GET", &mut storage).unwrap();
-        (head.keep_alive, head.connection_auth, head.reason.to_vec())
+        (head.keep_alive, head.connection_auth)
     };
-    assert_eq!(facts(&ok("Content-Length: 1\r\n")), (true, false, b"OK".to_vec()));
+    assert_eq!(facts(&ok("Content-Length: 1\r\n")), (true, false));
     assert_eq!(
         facts(&ok("Content-Length: 1\r\nConnection: Close\r\n")),
-        (false, false, b"OK".to_vec())
+        (false, false)
     );
-    assert_eq!(facts(&ok("")), (false, false, b"OK".to_vec()));
-    assert_eq!(
-        facts("HTTP/1.0 200\r\nContent-Length: 1\r\n\r\n"),
-        (false, false, Vec::new())
-    );
+    assert_eq!(facts(&ok("")), (false, false));
+    assert_eq!(facts("HTTP/1.0 200\r\nContent-Length: 1\r\n\r\n"), (false, false));
     let auth = "HTTP/1.1 401 \r\nWWW-Authenticate: Basic realm=x, NTLM\r\nContent-Length: 0\r\n\r\n";
-    assert_eq!(facts(auth), (true, true, Vec::new()));
+    assert_eq!(facts(auth), (true, true));
 }
