@@ -267,11 +267,7 @@ impl Membership {
     }
 
     fn plan_conclusion(&self, context: &PlanContext<'_>) -> PlannedStep {
-        let ResourceView {
-            pending,
-            others,
-            ..
-        } = &self.view;
+        let ResourceView { pending, others, .. } = &self.view;
         if let Some((PendingChange::Reset(_, by), revision)) = *pending
             && (context.is_retired)(by)
         {
@@ -382,11 +378,7 @@ impl Membership {
 
     /// The conditions under which the ledger still has the mark and the pending change of the view.
     fn view_unchanged(&self) -> Vec<TxnCondition> {
-        let ResourceView {
-            mark,
-            pending,
-            ..
-        } = self.view;
+        let ResourceView { mark, pending, .. } = self.view;
         let mut tests = vec![
             TxnCondition::MarkIs(mark.map_or(Revision(0), |mark| mark.1)),
             TxnCondition::PendingChangeIs(pending.map_or(Revision(0), |pending| pending.1)),

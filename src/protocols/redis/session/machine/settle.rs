@@ -107,6 +107,12 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         inbox: &mut ByteBuf,
         give: &mut impl FnMut(ReplyPiece<'_>),
     ) -> Result<bool, RedisSessionEnd> {
+        if self.begins_exec_error(inbox.filled()) {
+            match inbox.filled().contains(&b'\n') {
+                true => self.check_exec_error(inbox.filled())?,
+                false => return Ok(false),
+            }
+        }
         match self
             .reader
             .next_reply(inbox, &self.server, self.pending.first(), give)
@@ -128,19 +134,19 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(true)
     }
 
+    fn begins_exec_error(&self, bytes: &[u8]) -> bool {
+        let is_exec = |first: &PendingReply<C::Flight>| matches!(first.kind, ReplyKind::Exec);
+        matches!(bytes[0], b'-' | b'!')
+            && self.reader.is_between_replies()
+            && self.pending.first().is_some_and(is_exec)
+    }
+
     /// The reply to the first command has come whole.
     fn complete(
         &mut self,
         frame: &ReplySummary,
         give: &mut impl FnMut(ReplyPiece<'_>),
     ) -> Result<(), RedisSessionEnd> {
-        if self
-            .pending
-            .first()
-            .is_some_and(|first| matches!(first.kind, ReplyKind::Exec))
-        {
-            self.check_exec(frame)?;
-        }
         let is_unblocked = frame.has_unblock_error() && frame.starts_with(UNBLOCKED);
         #[cfg(test)]
         let is_unblocked = is_unblocked && !super::Mistake::TrustsUnblock.is_made();

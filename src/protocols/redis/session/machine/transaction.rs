@@ -28,7 +28,6 @@ use crate::base::Reason;
 use crate::decide::rules::verdict::{ObjectionKind, RequestClaims, RuleObjection, Verdict};
 use crate::marks::keeper::AdmissionError;
 use crate::protocols::redis::error_reply::RedisRefusal;
-use crate::wire::resp::ReplySummary;
 
 impl<C: MachineContext> RedisMachine<'_, C> {
     /// Whether the commands behind a plain `MULTI` may be taken before its reply has come.
@@ -199,10 +198,11 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// Checks the reply to `EXEC`. After most errors, a server before version 6.2 still has the transaction's commands,
-    /// and a later `EXEC` could run them. If such an `EXEC` may be on its way, the session ends with its writes in doubt.
-    pub(super) fn check_exec(&mut self, frame: &ReplySummary) -> Result<(), RedisSessionEnd> {
-        if !frame.is_error() || frame.starts_with(b"-EXECABORT") {
+    /// Checks an error for `EXEC`, before the client gets it. After most errors, a server before version 6.2 still has the
+    /// transaction's commands, and a later `EXEC` could run them. If such an `EXEC` may be on its way, the error could be
+    /// untrue. The session then ends without it, and its writes are in doubt.
+    pub(super) fn check_exec_error(&mut self, line: &[u8]) -> Result<(), RedisSessionEnd> {
+        if line.starts_with(b"-EXECABORT") {
             return Ok(());
         }
         // The first entry is that of `EXEC`.
@@ -210,7 +210,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
         } else if !TRANSACTION_ENDING_ERRORS
             .iter()
-            .any(|start| frame.starts_with(start.as_bytes()))
+            .any(|start| line.starts_with(start.as_bytes()))
         {
             self.log(SessionNotice::TransactionLeftOpen);
             return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
