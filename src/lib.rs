@@ -21,8 +21,8 @@
 //! - [`server::run`] blocks and starts its own runtimes, so don't call it from async code.
 //! - It never has its process killed. So if it shares its marks and is paused past its lease, it can send writes late.
 //!
-//! The other items are public for the tests and benchmarks. They stay as they were released, but only a whole gate
-//! keeps the promise that no stale write lands. A build that depends on this crate needs `protoc`.
+//! The other public items are the types that these need. Only a whole gate keeps the promise that no stale write lands.
+//! A build that depends on this crate needs `protoc`.
 //!
 //! # The modules
 //!
@@ -31,6 +31,7 @@
 //!
 //! ```text
 //! 16 main.rs                   the program: it only calls cli/
+//!    internals.rs              what our own tests and benchmarks need besides the public items
 //! 15 cli/                      the commands
 //! 14 server/                   start, reload and stop of the gates
 //!    protocols/                the table of protocols, a line for each
@@ -97,6 +98,8 @@
 //!   it *leaves* the resource.
 //! - *pending change*: a raise or a reset that is recorded in the ledger, and waits until the other gates have left the resource.
 //! - *recovery record*: what a gate stores about its backends, sessions and resources, so that others wait less after its crash.
+
+#![warn(unreachable_pub)]
 
 pub mod base;
 pub mod cli;

@@ -57,17 +57,17 @@ pub(super) async fn acquire(
                     progress.record(WaitReason::Error(LockError::Refused(reason)));
                     sleep(RETRY_INTERVAL).await;
                 }
-                Err(LockError::Away(reason) | LockError::Lost(reason)) if wait => {
+                Err(LockError::Unavailable(reason) | LockError::Lost(reason)) if wait => {
                     match options.locks.len() {
                         1 => say!("the lock service doesn't answer; trying again: {reason}"),
                         _ => say!("the service of {shown} doesn't answer; trying again: {reason}"),
                     }
-                    progress.record(WaitReason::Error(LockError::Away(reason)));
+                    progress.record(WaitReason::Error(LockError::Unavailable(reason)));
                     sleep(RETRY_INTERVAL).await;
                 }
                 // Retry briefly even with `--try`. The service may be electing a leader, and without a retry all
                 // machines would skip this run.
-                Err(LockError::Away(_) | LockError::Lost(_)) if began.elapsed() < RETRY_FOR => {
+                Err(LockError::Unavailable(_) | LockError::Lost(_)) if began.elapsed() < RETRY_FOR => {
                     sleep(RETRY_INTERVAL / 4).await
                 }
                 taken => return taken,
@@ -226,7 +226,7 @@ async fn release(lock: &mut dyn LockClient, retry_for: Duration) -> Result<(), L
     let began = Instant::now();
     loop {
         match lock.release().await {
-            Err(LockError::Away(_)) if began.elapsed() < retry_for => sleep(RETRY_INTERVAL / 4).await,
+            Err(LockError::Unavailable(_)) if began.elapsed() < retry_for => sleep(RETRY_INTERVAL / 4).await,
             released => return released,
         }
     }
@@ -236,7 +236,7 @@ async fn release(lock: &mut dyn LockClient, retry_for: Duration) -> Result<(), L
 async fn within<T>(limit: Duration, call: BoxFuture<'_, T>) -> Result<T, LockError> {
     timeout(limit, call)
         .await
-        .unwrap_or_else(|_late| Err(LockError::Away("no answer".into())))
+        .unwrap_or_else(|_late| Err(LockError::Unavailable("no answer".into())))
 }
 
 /// Waits until the other parties of a barrier have ended too.
@@ -245,7 +245,7 @@ pub(super) async fn wait_for_others(
     signals: &mut SignalStream,
 ) -> Result<(), HoldError> {
     let all_released = async {
-        while let Err(error @ LockError::Away(_)) = lock.released_by_all().await {
+        while let Err(error @ LockError::Unavailable(_)) = lock.released_by_all().await {
             say!("the other parties may still run; asking again: {error}");
             sleep(RETRY_INTERVAL).await;
         }

@@ -85,7 +85,7 @@ async fn run(
 /// Reads the election's state before the command starts. Without that, `hold` could not tell which later changes come
 /// from the command.
 async fn begin(election: &mut dyn ElectionFollower, wait: Option<Duration>) -> Result<(), HoldError> {
-    let mut last = LockError::Away("no answer".into());
+    let mut last = LockError::Unavailable("no answer".into());
     let trying = async {
         let mut has_reported = false;
         while let Err(error) = election.begin().await {

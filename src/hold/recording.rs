@@ -50,7 +50,7 @@ impl RunRecording {
             let mut limit = RECORD_TIMEOUT;
             loop {
                 match self.record(locks, exit_code, limit).await.pop()? {
-                    LockError::Away(_) if Instant::now() + RETRY_INTERVAL < deadline => {
+                    LockError::Unavailable(_) if Instant::now() + RETRY_INTERVAL < deadline => {
                         sleep(RETRY_INTERVAL / 4).await
                     }
                     error => return Some(error.to_string()),
@@ -92,7 +92,7 @@ impl RunRecording {
                         None
                     }
                     Ok(Err(RunsError::Service(error))) => Some(error),
-                    Err(_late) => Some(LockError::Away(format!("no answer within {limit:.0?}"))),
+                    Err(_late) => Some(LockError::Unavailable(format!("no answer within {limit:.0?}"))),
                 }
             });
         join_all(writes).await.into_iter().flatten().collect()

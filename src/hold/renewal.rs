@@ -54,7 +54,7 @@ impl<'a> LockRenewals<'a> {
             let kill_at = match why {
                 // Another process may have the lock already.
                 LockError::Lost(_) => boot_now(),
-                LockError::Away(_) | LockError::Refused(_) => lease.get().kill_at(),
+                LockError::Unavailable(_) | LockError::Refused(_) => lease.get().kill_at(),
             };
             let shown = prepared.shown.clone();
             LostLock {
@@ -113,7 +113,7 @@ impl<'a> LockRenewals<'a> {
 /// Renews one lock until that is no longer possible, and returns the reason.
 async fn renew(lock: &mut dyn LockClient, shared: &Cell<Lease>) -> LockError {
     let mut lease = shared.get();
-    let late = LockError::Away(lease.timeout_message().into());
+    let late = LockError::Unavailable(lease.timeout_message().into());
     let mut error = None;
     loop {
         if lock.is_disconnected() {

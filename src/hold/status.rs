@@ -36,8 +36,11 @@ pub(crate) async fn read_status(options: &HoldOptions) -> Result<Vec<LockStatusR
     }
     let reports = locks.iter_mut().map(async |prepared| {
         let status = timeout(READ_TIMEOUT, LockStatus::read(&mut *prepared.lock)).await;
-        let status =
-            status.unwrap_or_else(|_late| Err(LockError::Away(format!("no answer within {READ_TIMEOUT:?}"))));
+        let status = status.unwrap_or_else(|_late| {
+            Err(LockError::Unavailable(format!(
+                "no answer within {READ_TIMEOUT:?}"
+            )))
+        });
         LockStatusReport {
             name: prepared
                 .spec

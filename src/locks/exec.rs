@@ -62,20 +62,24 @@ impl ExecLock {
         let (status, text) = timeout(limit, asking)
             .await
             .map_err(|_late| {
-                LockError::Away(format!(
+                LockError::Unavailable(format!(
                     "the command did not end within {limit:.1?}, a third of the ttl"
                 ))
             })?
-            .map_err(|error| LockError::Away(format!("/bin/sh can't be run: {error}")))?;
+            .map_err(|error| LockError::Unavailable(format!("/bin/sh can't be run: {error}")))?;
         match status.code() {
             Some(0) => {}
             Some(126 | 127) => return Err(LockError::Refused("the command can't be run".into())),
             Some(EXIT_UNKNOWN) => {
-                return Err(LockError::Away(format!(
+                return Err(LockError::Unavailable(format!(
                     "the command can't tell who leads (exit code {EXIT_UNKNOWN})"
                 )));
             }
-            None => return Err(LockError::Away(format!("the command was ended by {status}"))),
+            None => {
+                return Err(LockError::Unavailable(format!(
+                    "the command was ended by {status}"
+                )));
+            }
             Some(_) => return Ok(None),
         }
         let text = String::from_utf8_lossy(&text);

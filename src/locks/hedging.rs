@@ -14,14 +14,14 @@ use crate::net::race::staggered;
 /// How long a client waits for one response of one server.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Awaits a request, and fails with [`LockError::Away`] if the response doesn't come in time.
+/// Awaits a request, and fails with [`LockError::Unavailable`] if the response doesn't come in time.
 pub(super) async fn within<T, E: Into<LockError>>(
     limit: Duration,
     request: impl Future<Output = Result<T, E>>,
 ) -> Result<T, LockError> {
     match timeout(limit, request).await {
         Ok(response) => response.map_err(Into::into),
-        Err(_late) => Err(LockError::Away(format!("no answer within {limit:?}"))),
+        Err(_late) => Err(LockError::Unavailable(format!("no answer within {limit:?}"))),
     }
 }
 
@@ -32,13 +32,13 @@ where
 {
     let answered = |attempt: F| async {
         match attempt.await {
-            Err(LockError::Away(reason)) => Err(reason),
+            Err(LockError::Unavailable(reason)) => Err(reason),
             response => Ok(response),
         }
     };
     let ended = staggered(attempts, head_start, answered).await;
     ended.map_err(|mut reasons| {
         reasons.dedup();
-        LockError::Away(reasons.join("; "))
+        LockError::Unavailable(reasons.join("; "))
     })?
 }

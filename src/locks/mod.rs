@@ -192,7 +192,7 @@ pub enum LockError {
     Lost(String),
     /// The service is unavailable, or gave no usable response. The client may retry.
     #[error("{0}")]
-    Away(String),
+    Unavailable(String),
     /// The service refuses the request, and would refuse a retry too.
     #[error("{0}")]
     Refused(String),
@@ -206,7 +206,7 @@ impl LockError {
 
 impl From<std::io::Error> for LockError {
     fn from(error: std::io::Error) -> LockError {
-        LockError::Away(error.to_string())
+        LockError::Unavailable(error.to_string())
     }
 }
 

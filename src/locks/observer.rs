@@ -18,24 +18,19 @@ pub trait LockObserver {
     /// that later calls give. Only a service with such keys needs to know that.
     fn limit_to(&mut self, _lock: &str) {}
 
-    /// Waits for changes of the locks whose names begin with `prefix`, for a few seconds at most.
-    fn changes<'a>(&'a mut self, _prefix: &'a str) -> BoxFuture<'a, LockChanges> {
-        Box::pin(async { Ok(LockChanges::Unknown) })
-    }
-
-    /// Waits for changes like [`LockObserver::changes`]. It may send further requests about the locks for which `matters`
-    /// is true.
-    fn changes_of<'a>(
+    /// Waits for changes of the locks whose names begin with `prefix`, for a few seconds at most. It may send further
+    /// requests about the locks for which `matters` is true.
+    fn changes<'a>(
         &'a mut self,
-        prefix: &'a str,
+        _prefix: &'a str,
         _matters: &'a dyn Fn(&str) -> bool,
     ) -> BoxFuture<'a, LockChanges> {
-        self.changes(prefix)
+        Box::pin(async { Ok(LockChanges::Unknown) })
     }
 
     /// Whether a change to [`LockState::Held`] carries only a lower bound. The holder then has that token or a higher
     /// one, and every earlier holder had a lower one.
-    fn tells_floors(&self) -> bool {
+    fn reports_lower_bounds(&self) -> bool {
         false
     }
 
@@ -90,7 +85,7 @@ pub enum LockChanges {
 
 /// The error for a read at a replica. A replica doesn't know its primary's locks, and would report them as free.
 pub(super) fn replica_error() -> LockError {
-    LockError::Away("this server is a replica; the gate has to ask the primary".into())
+    LockError::Unavailable("this server is a replica; the gate has to ask the primary".into())
 }
 
 /// After this time without a change, an observer checks that its service still answers.

@@ -87,7 +87,7 @@ impl AcquireProgress {
 
     /// The error for a client that gives up now.
     pub(super) fn to_error(&self) -> LockError {
-        LockError::Away(self.wait_reason().to_string())
+        LockError::Unavailable(self.wait_reason().to_string())
     }
 }
 

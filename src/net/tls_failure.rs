@@ -111,4 +111,4 @@ fn hint_for_client_certificate(alert: Alert) -> Option<&'static str> {
     })
 }
 
-pub(super) const USABLE_KEYS: &str = "RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519";
+pub(super) const USABLE_KEYS: &str = "RSA of 2048 to 4096 bits, P-256, P-384, P-521 or Ed25519";

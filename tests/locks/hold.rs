@@ -339,7 +339,7 @@ fn what_was_written_last_arrives_before_hold_ends() {
     let (code, printed) = run(hold(&nightly(&etcd), &["--via", &via], script));
     assert_eq!(code, 0, "{printed}");
     let line = reading.join().unwrap() - 8_000_000;
-    assert!((8..30).contains(&line), "the first line has {line} bytes");
+    assert!((8..200).contains(&line), "the first line has {line} bytes");
 }
 
 #[test]

@@ -102,7 +102,7 @@ fn names_as_long_as_requests_allow_are_taken_and_longer_ones_are_refused_clearly
     let end = Instant::now() + TIMEOUT;
     let scanned = loop {
         match owner.ledger.scan("", None, 100) {
-            Err(LedgerError::Away(_)) if Instant::now() < end => {}
+            Err(LedgerError::Unavailable(_)) if Instant::now() < end => {}
             scanned => break scanned.unwrap(),
         }
     };

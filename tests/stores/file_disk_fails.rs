@@ -153,7 +153,7 @@ fn takes_orders() {
             Err(LedgerError::Full(_)) => println!("> full"),
             Err(LedgerError::Failed(_)) => println!("> failed"),
             Err(LedgerError::Closed) => println!("> closed"),
-            Err(error @ (LedgerError::Away(_) | LedgerError::NotOwner)) => {
+            Err(error @ (LedgerError::Unavailable(_) | LedgerError::NotOwner)) => {
                 panic!("a file ledger never gives this error: {error}")
             }
         }

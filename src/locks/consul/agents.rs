@@ -167,14 +167,16 @@ impl ConsulAgent {
         // Consul responds with 500 to many client errors, so the text has to be checked too.
         let hint = match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => NEEDED_RIGHTS,
-            StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => return Err(LockError::Away(text)),
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => {
+                return Err(LockError::Unavailable(text));
+            }
             _ if said.contains("Invalid Session TTL") => "--ttl must be session_ttl_min or more",
             _ if said.contains("Missing node registration") && self.datacenter.is_some() => {
                 "a lock needs an agent of the datacenter that dc names"
             }
             StatusCode::MOVED_PERMANENTLY => "a key can't begin with a /, nor have //, /./ or /../ in it",
             _ if status.is_client_error() => return Err(LockError::Refused(text)),
-            _ => return Err(LockError::Away(text)),
+            _ => return Err(LockError::Unavailable(text)),
         };
         Err(LockError::Refused(format!("{text}; {hint}")))
     }

@@ -31,7 +31,7 @@ impl ConsulKey {
         match (index_of(response), response.status(), entries) {
             (Some(_), StatusCode::NOT_FOUND, _) => Ok(Vec::new()),
             (Some(_), _, Ok(entries)) => Ok(entries.iter().map(ConsulKey::of).collect()),
-            _ => Err(LockError::Away(
+            _ => Err(LockError::Unavailable(
                 "the answer is not a list of Consul's keys".into(),
             )),
         }

@@ -290,7 +290,9 @@ impl LockClient for ConsulLock {
                 "the lock's key belongs to another session".into(),
             )),
             // A new leader answers a renewal before it knows all sessions.
-            (None, true) => Err(LockError::Away("Consul has not renewed the session".into())),
+            (None, true) => Err(LockError::Unavailable(
+                "Consul has not renewed the session".into(),
+            )),
             (None, false) => Err(LockError::Lost("the lock's session has ended".into())),
         }
     }

@@ -48,7 +48,11 @@ impl LockObserver for ConsulObserver {
         1
     }
 
-    fn changes<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, LockChanges> {
+    fn changes<'a>(
+        &'a mut self,
+        prefix: &'a str,
+        _matters: &'a dyn Fn(&str) -> bool,
+    ) -> BoxFuture<'a, LockChanges> {
         Box::pin(async move {
             // Each response lists all keys, so a prefix that changes often must not be polled without a pause.
             sleep(REQUEST_TIMEOUT / 20).await;

@@ -183,7 +183,7 @@ impl EtcdElection {
                     }
                 }
                 _ if is_new => {
-                    return Err(LockError::Away(
+                    return Err(LockError::Unavailable(
                         "etcd does not send the election's history".into(),
                     ));
                 }

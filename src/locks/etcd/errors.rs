@@ -32,12 +32,12 @@ impl From<Error> for LockError {
             return LockError::Lost("etcd does not know the lock's lease any more".into());
         }
         let Error::GRpcStatus(status) = &error else {
-            return LockError::Away(error_chain(&error));
+            return LockError::Unavailable(error_chain(&error));
         };
         let text = with_causes(status.message().to_owned(), std::error::Error::source(status));
         match code_of(status) {
             // etcd's users were changed again during the last login, so a retry can succeed.
-            _ if needs_login(&error) => LockError::Away(text),
+            _ if needs_login(&error) => LockError::Unavailable(text),
             INVALID_ARGUMENT if etcd_says(&error, "authentication failed") => LockError::Refused(format!(
                 "etcd refuses: {text}; check the user and the password in the URL, or in ETCDCTL_USER and \
                  ETCDCTL_PASSWORD"
@@ -48,7 +48,7 @@ impl From<Error> for LockError {
                  `etcdctl role grant-permission ROLE --prefix=true readwrite NAME/`. The gate and hold --follow \
                  need only `read`. If the gate's `lock` has a {{part}}, its prefix is the text before that part"
             )),
-            _ => LockError::Away(text),
+            _ => LockError::Unavailable(text),
         }
     }
 }

@@ -151,8 +151,9 @@ impl EtcdLock {
         let key = format!("{}{:x}", self.prefix, lease.id);
         let is_new = Compare::create_revision(&*key, CompareOp::Equal, 0);
         let own = self.put(&key, own_key_value().as_bytes(), lease, is_new).await?;
-        let own =
-            own.ok_or_else(|| LockError::Away("etcd does not show the key that it has just made".into()))?;
+        let own = own.ok_or_else(|| {
+            LockError::Unavailable("etcd does not show the key that it has just made".into())
+        })?;
         Ok(QueueKey {
             lease,
             key,
@@ -170,7 +171,7 @@ impl EtcdLock {
                 self.leases = vec![lease];
                 Ok(lease)
             }
-            Ok(_) | Err(LockError::Lost(_)) => Err(LockError::Away(
+            Ok(_) | Err(LockError::Lost(_)) => Err(LockError::Unavailable(
                 "the key has got no new lease after an election".into(),
             )),
             Err(error) => Err(error),
@@ -291,7 +292,9 @@ impl LockClient for EtcdLock {
             // Any later leader is elected after the read was sent, and restarts the ttl of all leases.
             entry.lease.sent_at = renewal.sent_at;
         } else {
-            return Err(LockError::Away("etcd's leader has not renewed the lease".into()));
+            return Err(LockError::Unavailable(
+                "etcd's leader has not renewed the lease".into(),
+            ));
         }
         Ok(self.entry.insert(entry).lease.sent_at)
     }

@@ -75,7 +75,11 @@ impl LockObserver for EtcdObserver {
         100
     }
 
-    fn changes<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, LockChanges> {
+    fn changes<'a>(
+        &'a mut self,
+        prefix: &'a str,
+        _matters: &'a dyn Fn(&str) -> bool,
+    ) -> BoxFuture<'a, LockChanges> {
         Box::pin(async {
             let Some(revision) = self.revision else {
                 return self.list(prefix).await;

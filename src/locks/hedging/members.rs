@@ -69,7 +69,7 @@ impl<M> HedgedMembers<M> {
             }
             let next = end.min(Instant::now() + self.hedge_delay());
             while let Some(((member, began), response)) = open.next_ended(Some(next)).await {
-                let Err(LockError::Away(what)) = response else {
+                let Err(LockError::Unavailable(what)) = response else {
                     self.first.set(member);
                     self.last_latency.set(Some(began.elapsed()));
                     return response;
@@ -83,7 +83,7 @@ impl<M> HedgedMembers<M> {
             }
         }
         self.last_latency.set(None);
-        Err(LockError::Away(last_error))
+        Err(LockError::Unavailable(last_error))
     }
 
     /// The member that answered last.
@@ -138,7 +138,7 @@ mod tests {
         let response = members.call(policy, async |name, steps| {
             let (delay_ms, responses) = steps.borrow_mut().next().unwrap_or(SILENT);
             sleep(Duration::from_millis(delay_ms)).await;
-            let failure = LockError::Away("no leader".into());
+            let failure = LockError::Unavailable("no leader".into());
             responses.then(|| name.parse().unwrap()).ok_or(failure)
         });
         (response.await.ok(), began.elapsed().as_millis())

@@ -177,7 +177,7 @@ impl LeaseApi {
             let items = match page.get_mut("items").map(Value::take) {
                 Some(Value::Array(items)) => items,
                 Some(Value::Null) | None if page["kind"] == "LeaseList" => Vec::new(),
-                _ => return Err(LockError::Away("the API server's answer is no list".into()).into()),
+                _ => return Err(LockError::Unavailable("the API server's answer is no list".into()).into()),
             };
             for item in items {
                 match LeaseRecord::read(item)? {
@@ -277,7 +277,7 @@ impl LeaseApi {
         match error {
             LockError::Refused(text) if permission.get().may_be_restart => self.refused(verb, text),
             LockError::Refused(_) => error,
-            LockError::Away(_) | LockError::Lost(_) => {
+            LockError::Unavailable(_) | LockError::Lost(_) => {
                 permission.set(NOT_REFUSED);
                 error
             }
@@ -298,7 +298,7 @@ impl LeaseApi {
             false => REFUSAL_GRACE,
         };
         match lasts < grace {
-            true => LockError::Away(text),
+            true => LockError::Unavailable(text),
             false => LockError::Refused(text),
         }
     }
@@ -347,14 +347,16 @@ impl LeaseWatch {
                 return LeaseEvent::read(event).map(Some);
             }
             if self.unread.len() > RESPONSE_BYTES_MAX {
-                return Err(LockError::Away("an event of the API server is too long".into()).into());
+                return Err(LockError::Unavailable("an event of the API server is too long".into()).into());
             }
             match timeout_at(self.ends_at, self.body.frame()).await {
                 Ok(Some(Ok(frame))) => self.unread.extend(frame.into_data().unwrap_or_default()),
                 Ok(Some(Err(error))) => {
-                    return Err(
-                        LockError::Away(format!("the watch has broken: {}", cause_of(&error))).into(),
-                    );
+                    return Err(LockError::Unavailable(format!(
+                        "the watch has broken: {}",
+                        cause_of(&error)
+                    ))
+                    .into());
                 }
                 Ok(None) | Err(_) => return Ok(None),
             }
@@ -374,7 +376,7 @@ impl LeaseEvent {
             }
             Some("BOOKMARK") => Ok(LeaseEvent::Bookmark(version_of(&object)?)),
             _ if object["code"] == 410 => Err(LeaseWatchError::Compacted),
-            _ => Err(LockError::Away(format!("the watch has failed: {}", message_of(&object))).into()),
+            _ => Err(LockError::Unavailable(format!("the watch has failed: {}", message_of(&object))).into()),
         }
     }
 }
@@ -382,7 +384,7 @@ impl LeaseEvent {
 impl From<LeaseWatchError> for LockError {
     fn from(error: LeaseWatchError) -> LockError {
         match error {
-            LeaseWatchError::Compacted => LockError::Away(error.to_string()),
+            LeaseWatchError::Compacted => LockError::Unavailable(error.to_string()),
             LeaseWatchError::Service(error) => error,
         }
     }
@@ -402,9 +404,9 @@ fn unreachable_error(server: &str, cause: &str) -> LockError {
             "{text}; check certificate-authority and tls-server-name in the kubeconfig"
         ))
     } else if variable("HTTPS_PROXY").is_some() || variable("https_proxy").is_some() {
-        LockError::Away(format!("{text} (HTTPS_PROXY is not used)"))
+        LockError::Unavailable(format!("{text} (HTTPS_PROXY is not used)"))
     } else {
-        LockError::Away(text)
+        LockError::Unavailable(text)
     }
 }
 

@@ -75,7 +75,7 @@ impl LeaseLock {
             let sent_at = boot_now();
             let found = match self.api.get(&self.name).await {
                 // Once `hold --try` has begun to wait for the Lease's expiry, a short outage doesn't end the wait.
-                Err(LockError::Away(_)) if !wait && free_at.is_some_and(|at| sent_at < at) => {
+                Err(LockError::Unavailable(_)) if !wait && free_at.is_some_and(|at| sent_at < at) => {
                     sleep(POLL_INTERVAL).await;
                     continue;
                 }

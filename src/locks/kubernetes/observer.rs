@@ -60,11 +60,7 @@ impl LockObserver for LeaseObserver {
         1
     }
 
-    fn changes<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, LockChanges> {
-        self.changes_of(prefix, &|_| true)
-    }
-
-    fn changes_of<'a>(
+    fn changes<'a>(
         &'a mut self,
         prefix: &'a str,
         matters: &'a dyn Fn(&str) -> bool,
@@ -90,7 +86,7 @@ impl LockObserver for LeaseObserver {
         Box::pin(async { Ok(Some(Token(u128::from(self.present_version().await?) + 1))) })
     }
 
-    fn tells_floors(&self) -> bool {
+    fn reports_lower_bounds(&self) -> bool {
         true
     }
 

@@ -61,7 +61,7 @@ impl LeaseSpec {
 
 impl From<UnreadableLeaseError> for LockError {
     fn from(lease: UnreadableLeaseError) -> LockError {
-        LockError::Away(lease.to_string())
+        LockError::Unavailable(lease.to_string())
     }
 }
 
@@ -70,7 +70,9 @@ impl LeaseRecord {
     pub(super) fn read(object: Value) -> Result<LeaseItem, LockError> {
         let metadata = &object["metadata"];
         let Some(name) = metadata["name"].as_str().map(str::to_owned) else {
-            return Err(LockError::Away("the API server's answer is no Lease".into()));
+            return Err(LockError::Unavailable(
+                "the API server's answer is no Lease".into(),
+            ));
         };
         let version = version_of(&object)?;
         let (Some(uid), Some(spec)) = (metadata["uid"].as_str(), LeaseSpec::read(&object["spec"])) else {
@@ -122,7 +124,7 @@ impl LeaseRecord {
 /// The `resourceVersion` of an object or of a list.
 pub(super) fn version_of(object: &Value) -> Result<u64, LockError> {
     let Some(text) = object["metadata"]["resourceVersion"].as_str() else {
-        return Err(LockError::Away(
+        return Err(LockError::Unavailable(
             "the API server's answer has no resourceVersion".into(),
         ));
     };

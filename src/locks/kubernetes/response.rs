@@ -46,7 +46,7 @@ impl ApiResponse {
         }
         let bytes = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
         let bytes = bytes.map_err(|error| {
-            LockError::Away(format!(
+            LockError::Unavailable(format!(
                 "the API server's answer has broken: {}",
                 cause_of(&*error)
             ))
@@ -84,7 +84,7 @@ impl ApiResponse {
                 "{text}; make the namespace, or name another one in the URL"
             )),
             400 | 405 | 413 | 415 | 422 => LockError::Refused(text),
-            _ => LockError::Away(text),
+            _ => LockError::Unavailable(text),
         }
     }
 

@@ -15,11 +15,11 @@ use crate::locks::sql::statements::StatementError;
 impl From<Error> for LockError {
     fn from(error: Error) -> LockError {
         let Error::Server(error) = error else {
-            return LockError::Away(error_text(&error));
+            return LockError::Unavailable(error_text(&error));
         };
         match error.code {
             code if CONNECTION_ENDED.contains(&code) || TRANSIENT.contains(&code) => {
-                LockError::Away(error.message)
+                LockError::Unavailable(error.message)
             }
             code if DENIED.contains(&code) => refused(
                 &error.message,
@@ -79,7 +79,9 @@ pub(super) fn login_error(error: Error, with_tls: bool) -> SqlLoginError {
 /// Classifies the error of a renewal. If only the statement has failed or was killed, the session keeps its lock.
 pub(super) fn renewal_error(error: Error) -> LockError {
     match error {
-        Error::Server(error) if !CONNECTION_ENDED.contains(&error.code) => LockError::Away(error.message),
+        Error::Server(error) if !CONNECTION_ENDED.contains(&error.code) => {
+            LockError::Unavailable(error.message)
+        }
         error => session_lost(&error_text(&error)),
     }
 }
@@ -141,7 +143,9 @@ mod tests {
     #[test]
     fn an_error_of_the_system_is_shown_in_its_own_words() {
         let refused = || Error::from(std::io::Error::from(ErrorKind::ConnectionRefused));
-        assert!(matches!(LockError::from(refused()), LockError::Away(why) if why == "connection refused"));
+        assert!(
+            matches!(LockError::from(refused()), LockError::Unavailable(why) if why == "connection refused")
+        );
         assert!(
             matches!(renewal_error(refused()), LockError::Lost(why) if why.ends_with("ended: connection refused"))
         );

@@ -14,15 +14,15 @@ impl From<Error> for LockError {
     fn from(error: Error) -> LockError {
         let text = text_of(&error);
         let Some(code) = error.code().map(SqlState::code) else {
-            return LockError::Away(text);
+            return LockError::Unavailable(text);
         };
         match code {
             // The server is a standby, or the database takes no connections at present.
-            "25006" | "55000" => LockError::Away(text),
+            "25006" | "55000" => LockError::Unavailable(text),
             // A timeout, for a lock or for a transaction.
-            "55P03" | "25P03" | "25P04" => LockError::Away(text),
+            "55P03" | "25P03" | "25P04" => LockError::Unavailable(text),
             // The classes for connection errors, conflicts, lack of resources, operator intervention and system errors.
-            _ if has_class(&error, &["08", "40", "53", "57", "58"]) => LockError::Away(text),
+            _ if has_class(&error, &["08", "40", "53", "57", "58"]) => LockError::Unavailable(text),
             "42501" if text.contains("fencegate_locks") => {
                 refused(&text, &format!("as an administrator, run: {GRANT}"))
             }
@@ -80,7 +80,7 @@ pub(super) fn login_error(error: Error) -> SqlLoginError {
 /// Classifies the error of a renewal. If only the statement has failed or was cancelled, the session keeps its lock.
 pub(super) fn renewal_error(error: &Error) -> LockError {
     match error.as_db_error().and_then(|error| error.parsed_severity()) {
-        Some(Severity::Error) => LockError::Away(text_of(error)),
+        Some(Severity::Error) => LockError::Unavailable(text_of(error)),
         _ => session_lost(&text_of(error)),
     }
 }

@@ -98,12 +98,12 @@ impl PostgresConnector {
                 SqlLoginError::MayDependOnTls(LockError::Refused(format!("TLS fails: {error}")))
             }
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::ResourceBusy if with_tls => {
-                SqlLoginError::MayDependOnTls(LockError::Away(error.to_string()))
+                SqlLoginError::MayDependOnTls(LockError::Unavailable(error.to_string()))
             }
             ErrorKind::PermissionDenied if self.address.starts_with('/') => {
                 LockError::Refused(format!("{error}; this user may not use the socket")).into()
             }
-            _ => LockError::Away(error.to_string()).into(),
+            _ => LockError::Unavailable(error.to_string()).into(),
         }
     }
 

@@ -182,13 +182,13 @@ async fn with_step_timeout<T, E: Into<NoReplyError>>(
     late_hint: &str,
     broken_hint: &str,
 ) -> Result<T, LockError> {
-    let late = |_| LockError::Away(format!("{address}: no answer within {STEP_TIMEOUT:?}{late_hint}"));
+    let late = |_| LockError::Unavailable(format!("{address}: no answer within {STEP_TIMEOUT:?}{late_hint}"));
     let outcome = timeout(STEP_TIMEOUT, step).await.map_err(late)?;
     outcome.map_err(|error| match error.into() {
         NoReplyError::Io(error) if TlsFailure::is_about_certificate(&error) => {
             LockError::Refused(format!("{address}: TLS fails: {error}; {CERTIFICATE_HINT}"))
         }
-        error => LockError::Away(format!("{address}: {error}{broken_hint}")),
+        error => LockError::Unavailable(format!("{address}: {error}{broken_hint}")),
     })
 }
 

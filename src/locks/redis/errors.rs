@@ -32,7 +32,7 @@ pub(super) fn classify_error(address: &str, code: &str, text: &str) -> LockError
         "ERR" if text.starts_with("unknown command") => refused(&format!(
             "{text}; the lock needs a server on which this command is not renamed or turned off"
         )),
-        _ => LockError::Away(match TEMPORARY_STATES.iter().find(|(known, _)| *known == code) {
+        _ => LockError::Unavailable(match TEMPORARY_STATES.iter().find(|(known, _)| *known == code) {
             Some((_, state)) => format!("{address}: Redis {state} ({code})"),
             None => format!("{address}: Redis answers {code} {text}"),
         }),
@@ -96,7 +96,7 @@ mod tests {
         let wrapped =
             "Error running script (call to f_1): @user_script:9: @user_script: 9: -READONLY You can't";
         assert!(
-            matches!(classify_error("h", "ERR", wrapped), LockError::Away(said) if said.contains("replica"))
+            matches!(classify_error("h", "ERR", wrapped), LockError::Unavailable(said) if said.contains("replica"))
         );
         let denied = "ACL failure in script: No permissions to access a key script: 1a, on @user_script:9.";
         let said = classify_error("h", "ERR", denied);

@@ -215,8 +215,8 @@ impl LockClient for RedisLock {
         let mut keys =
             observer::read_keys(&mut self.servers, std::slice::from_ref(&self.locker.lock)).await?;
         let keys = keys.pop().flatten();
-        let keys =
-            keys.ok_or_else(|| LockError::Away("the servers don't agree on the lock's holder".into()))?;
+        let keys = keys
+            .ok_or_else(|| LockError::Unavailable("the servers don't agree on the lock's holder".into()))?;
         Ok(keys.is_locked().then(|| LockHolder {
             token: keys.proven_token(),
             ..LockHolder::default()

@@ -86,7 +86,7 @@ impl FailoverMonitors {
                 None => {}
             }
         }
-        let silence = || LockError::Away("no server says which one is the primary".into());
+        let silence = || LockError::Unavailable("no server says which one is the primary".into());
         let agreed = consensus(&views).ok_or_else(|| error.unwrap_or_else(silence))?;
         self.learn(
             &views

@@ -158,7 +158,9 @@ async fn read_on_primary(
         read_hashes(primary, locks, &mut all).await;
         return Ok(all);
     }
-    Err(LockError::Away("the primary changes again and again".into()))
+    Err(LockError::Unavailable(
+        "the primary changes again and again".into(),
+    ))
 }
 
 /// The requests for these locks, after one for the server's role. `MGET` reads both keys of a lock atomically. It
@@ -225,7 +227,7 @@ fn parse_snapshot(outcome: SlotResponse) -> Result<LockKeysSnapshot, LockError> 
         false => check(&node.address, exists)?,
     }
     let [value, last] = values.list() else {
-        return Err(LockError::Away(format!(
+        return Err(LockError::Unavailable(format!(
             "{}: the answer to MGET makes no sense",
             node.address
         )));

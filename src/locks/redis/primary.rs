@@ -100,7 +100,9 @@ impl PrimaryRouter {
                 return Ok(done);
             }
         }
-        Err(LockError::Away("the primary changes again and again".into()))
+        Err(LockError::Unavailable(
+            "the primary changes again and again".into(),
+        ))
     }
 
     /// One attempt of [`PrimaryRouter::run`]. `None` if the script has to run again.
@@ -118,7 +120,8 @@ impl PrimaryRouter {
             return Ok(None);
         }
         check(&node.address, &replies[0])?;
-        let strange = || LockError::Away(format!("{}: the script's answer makes no sense", node.address));
+        let strange =
+            || LockError::Unavailable(format!("{}: the script's answer makes no sense", node.address));
         let reply = ScriptReply::read(&replies[0]).ok_or_else(strange)?;
         // With monitors, a refused acquisition needs the same confirmation as a success. If this primary is cut off,
         // the key may belong to another client whose acquisition didn't count either.
@@ -189,7 +192,7 @@ impl PrimaryRouter {
             self.replicas = consensus.view.replicas;
             return Ok(true);
         }
-        Err(LockError::Away(format!(
+        Err(LockError::Unavailable(format!(
             "{}: too few sentinels or nodes confirm that this server is still the primary",
             node.address
         )))
@@ -198,7 +201,7 @@ impl PrimaryRouter {
     /// Sends each request to the primary of its slot. The requests for one server go out as one pipeline.
     pub(super) async fn request(&mut self, requests: &[SlotRequest]) -> Vec<SlotResponse> {
         let lost = || {
-            Err(LockError::Away(
+            Err(LockError::Unavailable(
                 "the servers send the client from one to the next".into(),
             ))
         };
@@ -309,7 +312,7 @@ impl PrimaryRouter {
             () = self.until_replaced(node, slot) => return Ok(None),
         };
         let response = response.and_then(|response| self.accept(node, slot, response));
-        if matches!(response, Err(LockError::Away(_))) && self.is_replaced(node, slot).await {
+        if matches!(response, Err(LockError::Unavailable(_))) && self.is_replaced(node, slot).await {
             return Ok(None);
         }
         response.map(Some)

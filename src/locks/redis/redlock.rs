@@ -73,7 +73,7 @@ impl Redlock {
         }
         if votes.yes.len() >= self.majority() {
             let ttl = locker.ttl.max(Duration::from_secs(60));
-            return Err(LockError::Away(format!(
+            return Err(LockError::Unavailable(format!(
                 "a server was started less than {ttl:?} ago and may have forgotten a lock, and not all others agree"
             )));
         }
@@ -174,7 +174,7 @@ impl Redlock {
             return refusals.remove(0);
         }
         let first = others.pop().or(refusals.pop());
-        LockError::Away(
+        LockError::Unavailable(
             first.map_or("too few of Redlock's servers answer".into(), |first| {
                 first.to_string()
             }),

@@ -61,7 +61,7 @@ async fn send(
         move |mut server| async move { send_to_primary(&mut server, &lock, &request).await },
     );
     let mut all = Vec::new();
-    let mut error = LockError::Away("too few of Redlock's servers answer".into()).into();
+    let mut error = LockError::Unavailable("too few of Redlock's servers answer".into()).into();
     while let Some(response) = responses.next().await {
         match response {
             Ok(replies) => all.push(replies),

@@ -239,12 +239,14 @@ async fn renew_row(
         Ok(true) => Ok(sent_at),
         // Only a primary may say that the lease is lost, and the read fails on any other server.
         Ok(false) => match database::holder(session).await? == Some(LockToken::of(token)) {
-            true => Err(LockError::Away("the server has not renewed the lease".into())),
+            true => Err(LockError::Unavailable(
+                "the server has not renewed the lease".into(),
+            )),
             false => Err(LockError::Lost(
                 "its lease has run out, or another holder has it".into(),
             )),
         },
-        Err(StatementError::Blocked) => Err(LockError::Away(BLOCKED.into())),
+        Err(StatementError::Blocked) => Err(LockError::Unavailable(BLOCKED.into())),
         Err(error) => Err(error.into()),
     }
 }

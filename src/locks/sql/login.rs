@@ -35,7 +35,7 @@ pub(in crate::locks) async fn log_in<T>(
     limit: Duration,
     attempt: impl AsyncFn(bool) -> Result<T, SqlLoginError>,
 ) -> Result<T, LockError> {
-    let late = |_| Err(LockError::Away(format!("no login within {limit:?}")).into());
+    let late = |_| Err(LockError::Unavailable(format!("no login within {limit:?}")).into());
     let with_tls = mode != DatabaseTlsMode::Disable;
     let first = match timeout(limit, attempt(with_tls)).await.unwrap_or_else(late) {
         Ok(done) => return Ok(done),
@@ -56,6 +56,6 @@ fn combine_errors(first: LockError, second: LockError) -> LockError {
     match (&first, &second) {
         _ if first == second => first,
         (LockError::Refused(_), LockError::Refused(_)) => LockError::Refused(text),
-        _ => LockError::Away(text),
+        _ => LockError::Unavailable(text),
     }
 }

@@ -44,7 +44,7 @@ impl<M: SqlHost> SqlHosts<M> {
             sleep(self.ttl.clamp(PROBE_INTERVAL_MIN, PROBE_INTERVAL_MAX)).await;
             match self.choose(self.connect_to_all(name, SessionPurpose::Statements).await) {
                 SqlPrimaryOutcome::Primary(session) if session.server_info().identity != identity => {
-                    return LockError::Away("another server has become the primary".into());
+                    return LockError::Unavailable("another server has become the primary".into());
                 }
                 SqlPrimaryOutcome::Several(error) => return error,
                 SqlPrimaryOutcome::Primary(_) | SqlPrimaryOutcome::None(_) => {}
@@ -71,7 +71,7 @@ impl<M: SqlHost> SqlHosts<M> {
             }
             results[at] = Some(result);
         }
-        let silent = || Err(LockError::Away("no answer".into()));
+        let silent = || Err(LockError::Unavailable("no answer".into()));
         results
             .into_iter()
             .map(|result| result.unwrap_or_else(silent))
@@ -99,7 +99,7 @@ impl<M: SqlHost> SqlHosts<M> {
         }
         let mut found = found.into_iter();
         let Some((first, session)) = found.next() else {
-            return SqlPrimaryOutcome::None(LockError::Away(reasons.join("; ")));
+            return SqlPrimaryOutcome::None(LockError::Unavailable(reasons.join("; ")));
         };
         if let Some((second, _)) =
             found.find(|(_, other)| other.server_info().identity != session.server_info().identity)
@@ -108,7 +108,7 @@ impl<M: SqlHost> SqlHosts<M> {
                 "{first} and {second} both take writes, and a lock on one excludes no holder on the other; make \
                 one of them a read-only replica, or name only one in the lock's URL"
             );
-            return SqlPrimaryOutcome::Several(LockError::Away(text));
+            return SqlPrimaryOutcome::Several(LockError::Unavailable(text));
         }
         SqlPrimaryOutcome::Primary(session)
     }
@@ -118,7 +118,7 @@ async fn connect_if_primary<M: SqlHost>(host: &M, name: &str, purpose: SessionPu
     let session = host.open(name, purpose).await?;
     match session.server_info().role {
         SqlServerRole::Primary | SqlServerRole::ReadOnlyByDefault => Ok(session),
-        SqlServerRole::Replica(sign) => Err(LockError::Away(format!(
+        SqlServerRole::Replica(sign) => Err(LockError::Unavailable(format!(
             "this server is a replica ({sign}); locks are on the primary"
         ))),
     }

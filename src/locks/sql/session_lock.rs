@@ -82,7 +82,7 @@ impl<M: SqlHost> LockClient for SessionLock<M> {
             grant = session.acquire(wait, progress) => grant,
             error = self.database.hosts.until_primary_changes(&identity, &self.database.name), if wait => Err(error),
             () = sleep(NO_WAIT_TIMEOUT), if !wait => Err(match progress.wait_reason() {
-                WaitReason::NoResponse => LockError::Away(format!("no answer within {NO_WAIT_TIMEOUT:?}")),
+                WaitReason::NoResponse => LockError::Unavailable(format!("no answer within {NO_WAIT_TIMEOUT:?}")),
                 _ => progress.to_error(),
             }),
         };

@@ -78,7 +78,7 @@ pub(super) async fn update_or_insert(
 pub(super) async fn clock(session: &mut impl SqlLockSession) -> Result<u64, StatementError> {
     let response = session.run("SELECT {now}", StatementAccess::Read).await?;
     let now = response.value(0);
-    Ok(now.ok_or_else(|| LockError::Away("the server tells no time".into()))?)
+    Ok(now.ok_or_else(|| LockError::Unavailable("the server tells no time".into()))?)
 }
 
 impl From<StatementError> for LockError {
@@ -86,7 +86,9 @@ impl From<StatementError> for LockError {
         match error {
             StatementError::Other(lock_error) => lock_error,
             StatementError::Denied(text) => LockError::Refused(text),
-            StatementError::MissingTable | StatementError::Blocked => LockError::Away(error.to_string()),
+            StatementError::MissingTable | StatementError::Blocked => {
+                LockError::Unavailable(error.to_string())
+            }
         }
     }
 }
@@ -96,7 +98,7 @@ impl From<StatementError> for RunsError {
         match error {
             StatementError::Denied(text) => RunsError::Denied(text),
             StatementError::Blocked => {
-                LockError::Away("another session blocks the table fencegate_runs".into()).into()
+                LockError::Unavailable("another session blocks the table fencegate_runs".into()).into()
             }
             other => RunsError::Service(other.into()),
         }

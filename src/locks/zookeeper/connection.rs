@@ -72,7 +72,7 @@ impl MemberSearch<'_> {
     async fn try_host(&self, host: usize) -> Result<ZookeeperConnection, LockError> {
         let name = &self.ensemble.hosts[host];
         let found = within(CONNECT_MAX, lookup_host(name.clone())).await;
-        let found = found.map_err(|error| LockError::Away(format!("{name}: {error}")))?;
+        let found = found.map_err(|error| LockError::Unavailable(format!("{name}: {error}")))?;
         // While the old connection's client is alive, its address is skipped. That client reconnects by itself, and two
         // clients would take the session from each other.
         let in_use = self
@@ -99,7 +99,7 @@ impl MemberSearch<'_> {
                  accept the scheme digest (enforce.auth.schemes, sessionRequireClientSASLAuth)"
                     .into(),
             )),
-            Ok(Err(_)) | Err(_) => Err(LockError::Away(format!(
+            Ok(Err(_)) | Err(_) => Err(LockError::Unavailable(format!(
                 "{address} gives no session: it is down, hangs, or has no quorum"
             ))),
         }

@@ -245,7 +245,7 @@ impl ZookeeperElection {
 /// Turns a lost session into a temporary error. The end of this client's session says nothing about the followed process.
 fn lost_as_temporary(error: LockError) -> LockError {
     match error {
-        LockError::Lost(text) => LockError::Away(text),
+        LockError::Lost(text) => LockError::Unavailable(text),
         other => other,
     }
 }

@@ -165,7 +165,7 @@ fn to_lock_error(error: &Error, path: &str) -> LockError {
         Error::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION) => {
             "a local session can't hold a lock; set localSessionsUpgradingEnabled=true on the servers"
         }
-        other => return LockError::Away(other.to_string()),
+        other => return LockError::Unavailable(other.to_string()),
     };
     LockError::Refused(format!("ZooKeeper refuses {path:?} ({error}): {hint}"))
 }

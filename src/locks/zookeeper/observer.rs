@@ -61,7 +61,7 @@ impl ZookeeperObserver {
             // A local session (one that only its member knows) can't move to another member, so try once with a new
             // one.
             Err(LockError::Lost(_)) => self.sessions.open().await?.call("/", read).await,
-            Err(LockError::Away(_)) if self.sessions.drop_if_disconnected() => {
+            Err(LockError::Unavailable(_)) if self.sessions.drop_if_disconnected() => {
                 self.sessions.open().await?.call("/", read).await
             }
             responses => responses,
@@ -149,7 +149,11 @@ impl LockObserver for ZookeeperObserver {
         100
     }
 
-    fn changes<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, LockChanges> {
+    fn changes<'a>(
+        &'a mut self,
+        prefix: &'a str,
+        _matters: &'a dyn Fn(&str) -> bool,
+    ) -> BoxFuture<'a, LockChanges> {
         Box::pin(async move {
             let watch = self.watch.take();
             let session = self.sessions.open().await?;

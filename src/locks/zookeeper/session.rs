@@ -153,7 +153,7 @@ impl ZookeeperSession {
             }
         };
         let limit = REQUEST_TIMEOUT + 2 * self.supervisor.silence_max();
-        let late = |_| Err(LockError::Away(format!("no answer within {limit:.1?}")));
+        let late = |_| Err(LockError::Unavailable(format!("no answer within {limit:.1?}")));
         timeout(limit, asking).await.unwrap_or_else(late)
     }
 
@@ -270,7 +270,7 @@ impl SessionSupervisor {
         };
         loop {
             match search.run(connection.host + 1).await {
-                Err(LockError::Away(_)) => sleep(Backoff::jittered(self.timing.heartbeat)).await,
+                Err(LockError::Unavailable(_)) => sleep(Backoff::jittered(self.timing.heartbeat)).await,
                 moved => return moved,
             }
         }

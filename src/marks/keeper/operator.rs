@@ -341,7 +341,9 @@ impl Keeper {
             .await
             .map_err(|refused| match refused {
                 AdmissionError::NotOwner => OperatorError::NotOwner,
-                _ => LedgerError::Away("the mark can't be read; nothing was changed".to_owned()).into(),
+                _ => {
+                    LedgerError::Unavailable("the mark can't be read; nothing was changed".to_owned()).into()
+                }
             })
     }
 

@@ -170,7 +170,7 @@ pub enum LedgerError {
     Failed(String),
     /// The ledger's server did not answer, or not in time.
     #[error("the marks can't be reached: {0}")]
-    Away(String),
+    Unavailable(String),
     /// Another gate owns the marks, or no gate does.
     #[error("this gate does not own the marks")]
     NotOwner,

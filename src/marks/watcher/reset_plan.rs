@@ -132,7 +132,7 @@ impl WatchedService {
         marks: HighestTokens,
         floors: Vec<(Floor, bool)>,
     ) -> Result<ResetPlan, LockError> {
-        let runtime = task::runtime().map_err(|error| LockError::Away(error.to_string()))?;
+        let runtime = task::runtime().map_err(|error| LockError::Unavailable(error.to_string()))?;
         let plan = LocalSet::new().block_on(&runtime, self.query_plan(marks, floors));
         runtime.shutdown_background();
         plan
@@ -167,7 +167,7 @@ impl WatchedService {
         // A floor must admit the oldest holder of any lock.
         let mut lowest = Token(0);
         if let Some(ceiling) = ceiling.filter(|_| !floors.is_empty())
-            && let LockChanges::All(locks) = observer.changes(&self.prefix()).await?
+            && let LockChanges::All(locks) = observer.changes(&self.prefix(), &|_| true).await?
         {
             let tokens = locks.iter().map(|(_, state)| match state {
                 LockState::Held(holder) => holder.as_token(format).unwrap_or(Token(0)),

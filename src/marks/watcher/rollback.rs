@@ -165,7 +165,7 @@ async fn check(
         let is_high = match state {
             // The watch raises the mark past the holder of an expired Kubernetes Lease, but a read still names
             // that holder.
-            LockState::Held(holder) if observer.tells_floors() => holder
+            LockState::Held(holder) if observer.reports_lower_bounds() => holder
                 .as_token(format)
                 .is_some_and(|holder| lowest_mark_refusing(holder) < mark),
             LockState::Held(holder) => holder.as_token(format).is_some_and(|holder| holder < mark),

@@ -113,7 +113,7 @@ struct LockWatch<'a> {
     holders: HashMap<String, Token>,
     /// True until the first pass over the locks has finished.
     is_first: bool,
-    /// Whether the service reports a lower bound, below which all holders are gone: [`LockObserver::tells_floors`].
+    /// Whether the service reports a lower bound, below which all holders are gone: [`LockObserver::reports_lower_bounds`].
     are_lower_tokens_gone: bool,
     /// Whether the service reports for each lock a token that no valid mark is above; see [`LockObserver::ceilings`].
     has_ceilings: bool,
@@ -123,11 +123,11 @@ struct LockWatch<'a> {
 impl LockWatch<'_> {
     async fn step(&mut self, observer: &mut Option<Box<dyn LockObserver>>) -> Result<(), LockError> {
         let observer = self.service.observer(observer)?;
-        self.are_lower_tokens_gone = observer.tells_floors();
+        self.are_lower_tokens_gone = observer.reports_lower_bounds();
         self.has_ceilings = observer.ceilings(&[]).is_some();
         let service = self.service;
         let guards_mark = |lock: &str| service.guarded.lock().contains_key(lock);
-        match observer.changes_of(&service.prefix(), &guards_mark).await? {
+        match observer.changes(&service.prefix(), &guards_mark).await? {
             LockChanges::Some(changes) => changes
                 .into_iter()
                 .for_each(|(lock, state)| self.apply_state(lock, state)),

@@ -60,9 +60,10 @@ impl AdminProblem {
     pub(super) fn ledger_unreadable(error: &LedgerError) -> AdminProblem {
         let reason = match error {
             LedgerError::NotOwner => Reason::NotOwner,
-            LedgerError::Full(_) | LedgerError::Failed(_) | LedgerError::Away(_) | LedgerError::Closed => {
-                Reason::StoreUnavailable
-            }
+            LedgerError::Full(_)
+            | LedgerError::Failed(_)
+            | LedgerError::Unavailable(_)
+            | LedgerError::Closed => Reason::StoreUnavailable,
         };
         AdminProblem::unavailable(reason, format!("{error}; nothing was shown or changed"))
     }

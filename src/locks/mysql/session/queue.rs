@@ -140,13 +140,15 @@ impl MysqlLockSession {
     async fn probe(&mut self, request: &str) -> Result<LockProbe, LockError> {
         let row = self.query_row(&PROBE.replace("{request}", request)).await?;
         match row.unwrap_or((None::<u8>, None, true)) {
-            (_, _, false) => Err(LockError::Away("the server has become read-only".into())),
+            (_, _, false) => Err(LockError::Unavailable("the server has become read-only".into())),
             (Some(got @ (0 | 1)), owner, _) => Ok(LockProbe {
                 is_granted: got == 1,
                 owner,
             }),
             (Some(_), ..) => Err(LockError::Refused(format!("{SHARED}; {POOLER_HINT}"))),
-            (None, ..) => Err(LockError::Away("the server gave up waiting for the lock".into())),
+            (None, ..) => Err(LockError::Unavailable(
+                "the server gave up waiting for the lock".into(),
+            )),
         }
     }
 

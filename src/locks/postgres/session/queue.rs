@@ -46,7 +46,7 @@ pub(super) async fn acquire(
             };
             waiter.wait(progress).await.map(|()| true)
         }
-        _ if wait => Err(LockError::Away(
+        _ if wait => Err(LockError::Unavailable(
             "another waiter has the same place in the queue".into(),
         )),
         _ => Ok(false),

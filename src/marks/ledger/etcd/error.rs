@@ -107,7 +107,9 @@ impl EtcdError {
     pub(super) fn to_ledger_error(&self) -> LedgerError {
         match self {
             EtcdError::NoSpace => LedgerError::Full(self.to_string()),
-            EtcdError::Unreachable(what) | EtcdError::NoLeader(what) => LedgerError::Away(what.clone()),
+            EtcdError::Unreachable(what) | EtcdError::NoLeader(what) => {
+                LedgerError::Unavailable(what.clone())
+            }
             other => LedgerError::Failed(other.to_string()),
         }
     }

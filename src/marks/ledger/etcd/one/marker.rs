@@ -62,7 +62,7 @@ impl MarkerWriter<'_> {
             _ if self.term.is_long_expired.load(Ordering::Relaxed) => Ok(()),
             Ok(Err(LedgerError::Full(_))) if !clean => Ok(()),
             Ok(result) => result,
-            Err(_elapsed) => Err(LedgerError::Away(
+            Err(_elapsed) => Err(LedgerError::Unavailable(
                 "the ownership could not be given up in time".to_owned(),
             )),
         }

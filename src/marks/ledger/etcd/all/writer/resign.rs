@@ -64,7 +64,7 @@ impl TransactionWriter {
                 }
             }
         };
-        let late = || LedgerError::Away("the stop could not be recorded in time".to_owned());
+        let late = || LedgerError::Unavailable("the stop could not be recorded in time".to_owned());
         timeout(RESIGN_TIMEOUT, send_until_done)
             .await
             .unwrap_or_else(|_| Err(late()))
