@@ -242,7 +242,7 @@ impl ConfigDraft {
     pub(crate) fn add_listener(&mut self, name: &str, port: u16, keys: Yaml) -> String {
         let bind = self.free_address(self.ip, port);
         let start = yaml! {
-            name,
+            name: name,
             bind: bind.to_string(),
             allow: yaml! { cidr: self.options.jobs.iter().map(IpNet::to_string).collect::<Vec<_>>() },
             tls: self.tls.as_ref().map(|tls| tls.keys.clone()),

@@ -113,12 +113,12 @@ async fn add_listener(draft: &mut ConfigDraft, folders: &[HttpLocation<'_>]) -> 
         // Another host name could select another site, and `init`'s test read can't tell two empty sites apart.
         host: url.host(),
         tls: upstream_tls(draft, url)?,
-        commit_point,
+        commit_point: commit_point,
     };
     let is_whole_server = folders[0].is_whole_server();
     let keys = yaml! {
         clients: login::clients(draft, &name, folders).await?,
-        upstream,
+        upstream: upstream,
         // In an API, an id may contain a slash. The part of a path that a rule names is still checked strictly.
         paths: (!folders[0].is_separate).then_some("lenient"),
         unmatched: keeps_reads_inside.then(|| yaml! { reads: "deny" }),
