@@ -2,11 +2,8 @@
 # This file has every key. `fencegate schema --as example` prints it. A key behind a # shows its default, or an example.
 # `fencegate check -c FILE` lists all mistakes. `fencegate explain -c FILE PUT /orders/1` says what happens to such a request.
 
-# The version of the configuration format. Both have the same keys. With 2, an HTTP store may take an hour for its
-# answer, and a gate with its marks in etcd is killed if it is paused past its lease. Clients of Redis and MySQL see an
-# outage as a lost connection, a stop waits for the sessions of holders, and with active: all, SQL work that names no
-# resource goes on without etcd.
-version: 2
+# The version of the configuration format. You can leave it out, and 1 and 2 mean the same.
+#version: 2
 
 # Where fencegate keeps its marks. A mark is the highest token that was seen for a resource.
 #store:
@@ -93,10 +90,9 @@ version: 2
 #drain_delay: 1s
 
 # After drain_delay, a stop waits for writes that are in flight or in doubt, but no longer than this. If some are left
-# then, the next start treats the stop as a crash. With version 2, it also waits for transactions and the sessions of
-# holders, so set this above your longest job. If left out, it is the largest settle_after plus 15s. Give systemd
-# (TimeoutStopSec) or Kubernetes (terminationGracePeriodSeconds) more time than drain_delay and shutdown_timeout
-# together.
+# then, the next start treats the stop as a crash. It also waits for transactions and the sessions of holders, so set
+# this above your longest job. If left out, it is the largest settle_after plus 15s. Give systemd (TimeoutStopSec) or
+# Kubernetes (terminationGracePeriodSeconds) more time than drain_delay and shutdown_timeout together.
 #shutdown_timeout: 75s
 
 # The memory for long Redis pipelines, large commands and large transactions, for all connections together. Many
@@ -157,8 +153,8 @@ listeners:
       url: "http://127.0.0.1:9000"
 
       # How long the store may take for the head of its answer after it has got the whole request, and how long it may
-      # pause afterwards. With version: 2, the default is 1h.
-      #response_timeout: 60s
+      # pause afterwards.
+      #response_timeout: 1h
 
       # How long a write may still take effect after its answer was lost. This must be at least the longest time that
       # the store works on one request. If it is too short, an older write can take effect after a newer one. If left
@@ -208,6 +204,14 @@ listeners:
     # accepts every path.
     #paths: strict
 
+    # keep is for a store that takes %2F for a character of its segment, as in a package's name. Resources keep it as
+    # %2F. With refuse, the key paths decides.
+    #encoded_slashes: refuse
+
+    # allow takes a request that asks the store for another method, in a header field such as X-HTTP-Method-Override or
+    # in _method. It is fenced under both methods.
+    #method_override: refuse
+
     # The methods that only read. Every other method is a write. A rule can have its own list.
     #safe_methods: [GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]
 
@@ -223,18 +227,10 @@ listeners:
     #forwarded: true
 
     # Limits for clients.
-    #limits: { header_timeout: 10s, max_header_bytes: 64KiB, idle_timeout: 60s, max_waiting: 1024, max_body_bytes: 1MiB }
+    #limits: { header_timeout: 10s, max_header_bytes: 64KiB, max_body_bytes: 1MiB, idle_timeout: 60s, max_waiting: 1024 }
 
     # What happens to requests that no rule matches.
     #unmatched: { reads: pass, writes: deny }
 
     # The rules. The first rule that matches a request counts.
     rules: [{ name: orders, match: { path: "/orders/{id:int}" }, resource: "orders/{id}", token: { header: Fencing-Token } }]
-
-    # keep is for a store that takes %2F for a character of its segment, as in a package's name. Resources keep it as
-    # %2F. With refuse, the key paths decides.
-    #encoded_slashes: refuse
-
-    # allow takes a request that asks the store for another method, in a header field such as X-HTTP-Method-Override or
-    # in _method. It is fenced under both methods.
-    #method_override: refuse
