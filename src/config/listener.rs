@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use super::client::ListenerAccess;
 use super::kinds::Optional;
+use super::memory_limits::MemoryLimits;
 use super::observing;
 use super::own_password::OwnPassword;
 use super::problem::FilePosition;
-use super::process::MemoryLimits;
 use super::reader::{ConfigItem, ConfigReader, KeyMap, KeyPlaces};
 use super::reload_keys::ReloadKeys;
 use super::rule_conflicts::check_rule_conflicts;

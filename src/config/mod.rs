@@ -24,6 +24,7 @@ mod key;
 mod kinds;
 mod listener;
 mod locks;
+mod memory_limits;
 mod missing_proof;
 mod observing;
 mod own_password;

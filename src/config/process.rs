@@ -12,6 +12,7 @@ use tracing::level_filters::LevelFilter;
 
 use super::kinds::{Choice, List, Optional};
 use super::locks::LockServiceKeys;
+use super::memory_limits::MemoryLimits;
 use super::reader::ConfigReader;
 use super::secret;
 use super::shape::ScalarForm;
@@ -33,23 +34,6 @@ pub struct AdminConfig {
     pub token: Option<Secret>,
     /// Whether only changes need the token.
     pub has_open_reads: bool,
-}
-
-/// The memory that all listeners share.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct MemoryLimits {
-    pub(crate) max_pipeline_bytes: usize,
-    pub(crate) max_buffered_body_bytes: usize,
-}
-
-/// No limits. They stand in for top-level keys that have a problem, so that the listeners report no further one.
-impl Default for MemoryLimits {
-    fn default() -> Self {
-        MemoryLimits {
-            max_pipeline_bytes: usize::MAX,
-            max_buffered_body_bytes: usize::MAX,
-        }
-    }
 }
 
 section! {

@@ -85,7 +85,7 @@ pub(super) fn parse_default(text: &str, at: FilePosition) -> YamlNode {
 
 /// Parses a gate's configuration. `None` if the text is not YAML, or is too large.
 pub(super) fn read(text: &str, found: &mut ErrorDiagnostics) -> Option<YamlNode> {
-    read_needing(text, "version and listeners", found)
+    read_needing(text, "listeners", found)
 }
 
 /// Parses any YAML file. If the file is empty, the error says that it needs `keys`.
@@ -368,18 +368,13 @@ mod tests {
     use super::{ErrorDiagnostics, read};
 
     #[test]
-    fn lax_yaml_that_the_releases_read_is_still_read() {
-        for (text, value) in [
-            ("a: [x] # it\u{e2}\u{80}\u{99}s encoded twice", "x"),
-            ("a:\n  - 'x\n  y'", "x y"),
-            ("a: [>x]", ">x"),
+    fn yaml_that_only_lax_parsers_read_is_refused() {
+        for text in [
+            "a: [x] # it\u{e2}\u{80}\u{99}s encoded twice",
+            "a:\n  - 'x\n  y'",
+            "a: [>x]",
         ] {
-            let tree = read(text, &mut ErrorDiagnostics::default());
-            assert_eq!(
-                tree.map(|tree| tree.as_json()),
-                Some(json!({ "a": [value] })),
-                "{text}"
-            );
+            assert!(read(text, &mut ErrorDiagnostics::default()).is_none(), "{text}");
         }
     }
 }

@@ -69,7 +69,7 @@ pub(super) fn import(
     imported: &LedgerContents,
     metadata_lists: &MetadataEntries,
 ) -> Result<ImportPlan, CliError> {
-    check_names(&imported)?;
+    check_names(imported)?;
     let dump = read(settings)?;
     if let Some(owner) = dump.as_ref().and_then(|dump| dump.owner.as_ref()) {
         return Err(owned_error(owner));

@@ -267,10 +267,12 @@ fn read_first(text: &[u8]) -> Result<(LedgerExport, u64), ExportError> {
     let ExportLine::Export(first) = serde_json::from_slice(text)? else {
         return Err(ExportError::NoFirstLine);
     };
-    let mut contents = LedgerContents::default();
-    contents.found = RunMarker {
-        clean: first.clean,
-        settle_after: Duration::from_millis(first.settle_after_ms),
+    let contents = LedgerContents {
+        found: RunMarker {
+            clean: first.clean,
+            settle_after: Duration::from_millis(first.settle_after_ms),
+        },
+        ..LedgerContents::default()
     };
     let export = LedgerExport {
         contents,

@@ -48,13 +48,15 @@ pub(super) fn create(location: &LedgerLocation, config: &GateConfig) -> Result<S
             "{location}: nothing was changed, because there are marks here already. To give them an id, run `fencegate store identify`"
         )));
     }
-    let mut empty = LedgerContents::default();
-    empty.found = RunMarker {
-        clean: false,
-        settle_after: match &config.store {
-            LedgerConfig::Etcd(etcd) => config.settle_after_max().saturating_add(etcd.owner_ttl),
-            LedgerConfig::File { .. } | LedgerConfig::Memory => config.settle_after_max(),
+    let empty = LedgerContents {
+        found: RunMarker {
+            clean: false,
+            settle_after: match &config.store {
+                LedgerConfig::Etcd(etcd) => config.settle_after_max().saturating_add(etcd.owner_ttl),
+                LedgerConfig::File { .. } | LedgerConfig::Memory => config.settle_after_max(),
+            },
         },
+        ..LedgerContents::default()
     };
     let marker = location.import(&empty, &MetadataEntries::new())?.marker;
     let identified = identify(location, config.marks_id().map(MarksId::new).as_ref())?;

@@ -163,7 +163,7 @@ fn a_reload_that_gives_a_request_another_name_is_noticed() {
         }
         .with_shortcuts();
         let name = |rules: &HttpRules, request| match ask(rules, request) {
-            (Some(at), result) if result == "fenced" => {
+            (Some(at), result) if result.starts_with("Compare") || result.starts_with("Observe") => {
                 Some(rules.rules[at].fences[0].resource.as_str().to_owned())
             }
             _ => None,

@@ -143,7 +143,10 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// Answers the next command.
     pub(crate) fn answer(&mut self, own_reply: Vec<u8>) {
-        if !self.has_missing_reply {
+        let is_silent = self.has_missing_reply;
+        #[cfg(test)]
+        let is_silent = is_silent && !super::Mistake::AnswersBehindMissingReply.is_made();
+        if !is_silent {
             let muted = self.profile.mutes(&ReplyKind::Plain);
             self.pending.push_own(own_reply, muted);
         }

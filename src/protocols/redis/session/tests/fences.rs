@@ -87,7 +87,7 @@ impl Gate {
     }
 
     /// Starts the raises of a request whose tokens are not stale.
-    pub fn raise(&self, resources: &[CommandResource]) {
+    pub(super) fn raise(&self, resources: &[CommandResource]) {
         for Part { resource, token, .. } in resources.iter().map(|resource| self.part(resource)) {
             let mark = &mut self.fences.borrow_mut().marks[resource];
             mark.highest = mark.highest.max(token.unwrap_or(0));

@@ -38,6 +38,8 @@ pub(super) enum Mistake {
     IgnoresSealedRecord,
     /// The error of `CLIENT UNBLOCK` counts as the end of a command.
     TrustsUnblock,
+    /// The gate answers a command although an earlier one gets no reply.
+    AnswersBehindMissingReply,
 }
 
 thread_local! {
@@ -76,32 +78,36 @@ fn no_order_of_events_breaks_a_rule() {
     }
 }
 
+/// The search begins at a seed that has found the mistake. It goes on if a change of the simulation has moved the seeds.
 #[track_caller]
-fn assert_found(mistake: Mistake, rule: Rule) {
+fn assert_found(mistake: Mistake, rule: Rule, first_seed: u64) {
     MISTAKE.set(Some(mistake));
     // A panic doesn't count, because a rule has to find the mistake.
     let violation = |seed| catch_unwind(|| World::run(seed).violation).ok().flatten();
-    let breaks = |seed| violation(seed).is_some_and(|(broken, _)| broken == rule);
-    assert!((0..RUNS).any(breaks), "no run has found {mistake:?} by {rule:?}");
+    let breaks = |seed: &u64| violation(*seed).is_some_and(|(broken, _)| broken == rule);
+    match (first_seed..first_seed + 50 * RUNS).find(breaks) {
+        Some(seed) => println!("seed {seed} finds {mistake:?}"),
+        None => panic!("no run has found {mistake:?} by {rule:?}"),
+    }
 }
 
 #[test]
 fn a_transaction_that_trusts_multi_sends_a_stale_write() {
-    assert_found(Mistake::TrustsMulti, Rule::NothingStale);
+    assert_found(Mistake::TrustsMulti, Rule::NothingStale, 0);
 }
 
 #[test]
 fn a_request_that_is_taken_out_of_its_tls_record_runs_although_it_is_refused() {
-    assert_found(Mistake::IgnoresSealedRecord, Rule::RefusedHasNotRun);
+    assert_found(Mistake::IgnoresSealedRecord, Rule::RefusedHasNotRun, 0);
 }
 
 #[test]
 fn a_pop_that_is_unblocked_without_a_probe_runs_although_it_is_refused() {
-    assert_found(Mistake::TrustsUnblock, Rule::RefusedHasNotRun);
+    assert_found(Mistake::TrustsUnblock, Rule::RefusedHasNotRun, 0);
 }
 
 /// A raise ends the connection in a TLS record, while a later command waits at its fence and is refused then.
 #[test]
-fn a_command_that_was_dropped_does_not_get_the_refusal_of_a_later_one() {
-    assert_eq!(World::run(1211).violation, None);
+fn a_command_that_was_dropped_gets_the_refusal_of_a_later_one_if_the_gate_answers_that() {
+    assert_found(Mistake::AnswersBehindMissingReply, Rule::OneReplyInOrder, 0);
 }
