@@ -147,7 +147,8 @@ fn ledgers_at_misspelled_paths(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(".").into_iter().flatten().take(ENTRIES_MAX);
     let names = entries.flatten().map(|entry| PathBuf::from(entry.file_name()));
     let mut stores = Vec::new();
-    for name in names.filter(|name| warning_about(&name.join("x")).is_some()) {
+    let is_misspelled = |path: &Path| warning_about(path).is_some() || home::expand(path, None).is_some();
+    for name in names.filter(|name| is_misspelled(&name.join("x"))) {
         let ends = (0..=parts.len()).map(|at| name.join(PathBuf::from_iter(&parts[at..])));
         stores.extend(ends.map(|path| absolute(&path)).find(|path| may_hold_marks(path)));
     }

@@ -92,7 +92,7 @@ impl DoubtTracker {
         begun: Instant,
         recovery_wait: Duration,
     ) -> DoubtTracker {
-        let sessions = ledger.footprint().sessions;
+        let sessions = ledger.recovery_record().sessions;
         let orphans = OrphanRegistry::default();
         let left = sessions
             .and_then(|sessions| sessions.leftovers())
@@ -212,7 +212,7 @@ impl DoubtTracker {
     /// Drops the orphans that nothing waits for any more, and returns the resources that were blocked. For each doubt
     /// whose session is confirmed gone, it calls `prove` with the resource and the doubt's end, without holding a lock.
     pub(super) fn close_orphans(&self, prove: impl Fn(ResourceKey, Instant)) -> HashSet<ResourceKey> {
-        let sessions = self.ledger.footprint().sessions;
+        let sessions = self.ledger.recovery_record().sessions;
         let now = Instant::now();
         for lost in self.take_closed(now) {
             if lost.orphan.finding() == Some(ProbeFinding::Gone) {
@@ -246,7 +246,7 @@ impl DoubtTracker {
     }
 
     fn notify_ledger(&self, open: &mut [LostSession], now: Instant) {
-        let sessions = self.ledger.footprint().sessions;
+        let sessions = self.ledger.recovery_record().sessions;
         for lost in open {
             self.share_if_unproven(lost);
             let has_settled = lost.orphan.has_settled(now);
@@ -279,7 +279,10 @@ impl DoubtTracker {
     /// Publishes the resource's lost sessions to the other gates. Call this before the gate deletes the record which
     /// says that it uses the resource. Until then, that record makes the other gates wait for these sessions.
     pub(super) fn share_sessions_of(&self, key: ResourceKey) {
-        let is_shared = matches!(self.ledger.footprint().usage_tracking, UsageTracking::Shared(_));
+        let is_shared = matches!(
+            self.ledger.recovery_record().usage_tracking,
+            UsageTracking::Shared(_)
+        );
         if !is_shared || !self.has_lost_sessions.load(Ordering::SeqCst) {
             return;
         }
@@ -299,7 +302,7 @@ impl DoubtTracker {
 
     /// Asks the other gates to probe the store for a session.
     fn share(&self, lost: &mut LostSession) {
-        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking
+        if let UsageTracking::Shared(group) = self.ledger.recovery_record().usage_tracking
             && !lost.is_shared
             && !lost.doubts.is_empty()
             && lost.orphan.session.identity.is_some()
@@ -318,7 +321,7 @@ impl DoubtTracker {
 
     /// Describes the other gates that a change of this resource waits for, if any.
     pub(super) fn waits_for_gates(&self, resource: &str) -> Option<String> {
-        match self.ledger.footprint().usage_tracking {
+        match self.ledger.recovery_record().usage_tracking {
             UsageTracking::Shared(group) => group.wait_reason(resource),
             UsageTracking::Alone(_) | UsageTracking::Unrecorded => None,
         }
@@ -357,7 +360,7 @@ impl DoubtTracker {
     /// Whether writes of a run that has ended may still take effect: of this gate's previous run, or of another gate.
     pub(crate) fn has_unsettled_run(&self) -> bool {
         !self.recovery_wait_left().is_zero()
-            || matches!(self.ledger.footprint().usage_tracking, UsageTracking::Shared(group) if group.has_unsettled_gate())
+            || matches!(self.ledger.recovery_record().usage_tracking, UsageTracking::Shared(group) if group.has_unsettled_gate())
     }
 
     /// How long it takes until all doubts and the wait after a crash are over, if no proof comes.

@@ -110,7 +110,7 @@ impl Keeper {
     /// only queues a command. After unlocking, the command could be queued behind the next join, and delete that join's
     /// record.
     fn leave_at_once(&self, name: &str) {
-        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking {
+        if let UsageTracking::Shared(group) = self.ledger.recovery_record().usage_tracking {
             group.leave(ResourceId::of(name));
         }
     }

@@ -62,7 +62,7 @@ impl Keeper {
         }
         self.doubts.share_sessions_of(key);
         let id = self.in_use.0.lock().remove(&key);
-        match (self.ledger.footprint().usage_tracking, id) {
+        match (self.ledger.recovery_record().usage_tracking, id) {
             (UsageTracking::Alone(uses), Some(id)) => uses.leave(id),
             (UsageTracking::Shared(group), Some(id)) => group.leave(id),
             (UsageTracking::Unrecorded, _) | (_, None) => {}

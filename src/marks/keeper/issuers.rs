@@ -116,7 +116,7 @@ impl Keeper {
     /// Like [`Keeper::shut_out`], for a resource that this gate doesn't use at present. It raises the mark in the
     /// shared ledger, and so for all gates. It costs a call to the ledger, but doesn't wait.
     pub(crate) fn shut_out_unjoined(&self, resource: &str, update: LockUpdate) {
-        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking
+        if let UsageTracking::Shared(group) = self.ledger.recovery_record().usage_tracking
             && self.fences.is_unjoined(resource)
         {
             let lift = move |highest: MarkLevel| {

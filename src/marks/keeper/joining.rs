@@ -49,7 +49,7 @@ impl Keeper {
             proposal_flag,
         };
         self.fences.wait_for_deletions();
-        match self.ledger.footprint().usage_tracking {
+        match self.ledger.recovery_record().usage_tracking {
             UsageTracking::Shared(group) => {
                 let proposal = join.request.proposed_by().zip(purpose.proposed_token);
                 let raised_by = proposal.and_then(|(origin, level)| origin.record_for(level.token));

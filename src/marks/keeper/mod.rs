@@ -145,7 +145,7 @@ impl Keeper {
         metrics: Arc<Metrics>,
         recovery_wait: Duration,
     ) -> Arc<Keeper> {
-        let fences = FenceSet::new(marks, ledger.floors(), ledger.footprint().usage_tracking);
+        let fences = FenceSet::new(marks, ledger.floors(), ledger.recovery_record().usage_tracking);
         let clock = Clock::new();
         let in_use = Arc::default();
         let keeper = Arc::new(Keeper {
@@ -168,11 +168,11 @@ impl Keeper {
             timer: FenceTimer::new(clock),
             unstored: UnstoredRaises::default(),
         });
-        let records = keeper.ledger.footprint().raises;
+        let records = keeper.ledger.recovery_record().raises;
         for (name, record) in records.into_iter().flat_map(RaiseRecorder::take_loaded) {
             keeper.raises.learn(keeper.fences.key(&name), &record);
         }
-        if let UsageTracking::Shared(group) = keeper.ledger.footprint().usage_tracking {
+        if let UsageTracking::Shared(group) = keeper.ledger.recovery_record().usage_tracking {
             let handle: Arc<dyn KeeperHandle> = keeper.clone();
             group.attach(Arc::downgrade(&handle));
         }
@@ -358,7 +358,7 @@ impl Keeper {
     pub(crate) fn close(&self, clean: bool) -> Result<(), LedgerError> {
         self.timer.stop();
         self.sweeper.stop();
-        let sessions = self.ledger.footprint().sessions;
+        let sessions = self.ledger.recovery_record().sessions;
         if let Some(sessions) = sessions.filter(|_| self.doubts.has_open_orphans()) {
             sessions.keep_after_stop();
         }

@@ -206,7 +206,7 @@ impl Keeper {
 
     /// Who has raised a resource to its durable `mark`. It blocks the thread while it reads the ledger.
     pub(crate) fn raised_by(&self, resource: &str, mark: Token) -> Result<RaisedBy, LedgerError> {
-        match self.ledger.footprint().raises {
+        match self.ledger.recovery_record().raises {
             Some(records) => Ok(records.read(resource)?.filter(|record| record.token == mark)),
             None => Ok(self.raises.record_for(self.fences.key(resource), mark)),
         }

@@ -21,7 +21,7 @@ use crate::marks::ledger::{
 impl Keeper {
     /// Tells the other active gates of a raise early, so that they can drain their own writes meanwhile.
     pub(super) fn announce(&self, name: &Arc<str>, level: MarkLevel, raised_by: RaisedBy) {
-        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking {
+        if let UsageTracking::Shared(group) = self.ledger.recovery_record().usage_tracking {
             group.announce(Arc::clone(name), level, raised_by);
         }
     }
@@ -38,7 +38,7 @@ impl Keeper {
     ) {
         let keeper = Arc::clone(self);
         self.fences.wait_for_deletions();
-        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking {
+        if let UsageTracking::Shared(group) = self.ledger.recovery_record().usage_tracking {
             let on_reply = move |reply: Result<JoinResponse, _>| keeper.durable(key, reply.map(Some));
             self.doubts.share_sessions_of(key);
             return group.conclude(name, own, audit, raised_by, Box::new(on_reply));
@@ -46,7 +46,7 @@ impl Keeper {
         let own = own.expect("only a shared ledger tells of other gates' changes");
         let done = Box::new(move |result: Result<(), _>| keeper.durable(key, result.map(|()| None)));
         let change = change(name, own, audit);
-        match self.ledger.footprint().raises {
+        match self.ledger.recovery_record().raises {
             Some(records) => records.submit_by(change, raised_by, done),
             None => self.ledger.submit(change, done),
         }

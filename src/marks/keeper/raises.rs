@@ -108,7 +108,7 @@ impl RaiseLog {
         RaiseLog {
             latest: Mutex::new(RecentMap::new(LAST_RAISES_MAX)),
             statements: StatementCache::default(),
-            gate: ledger.footprint().raises.map(RaiseRecorder::gate),
+            gate: ledger.recovery_record().raises.map(RaiseRecorder::gate),
             metrics,
         }
     }

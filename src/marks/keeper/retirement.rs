@@ -33,7 +33,7 @@ impl Keeper {
     }
 
     fn awaits_responses(&self) -> bool {
-        let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking else {
+        let UsageTracking::Shared(group) = self.ledger.recovery_record().usage_tracking else {
             return false;
         };
         let has_committed = |key| {

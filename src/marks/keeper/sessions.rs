@@ -55,7 +55,7 @@ impl Keeper {
     /// # Errors
     /// The ledger has failed, so the configuration must not be used.
     pub(crate) fn record_upstreams(&self, reaches: &[UpstreamReach]) -> Result<(), LedgerError> {
-        let sessions = self.ledger.footprint().sessions;
+        let sessions = self.ledger.recovery_record().sessions;
         sessions.map_or(Ok(()), |sessions| sessions.record_reaches(reaches))
     }
 
@@ -114,7 +114,7 @@ impl Keeper {
             doubts: Vec::new(),
             ends: Vec::new(),
         };
-        let response = self.ledger.footprint().sessions.map(|sessions| {
+        let response = self.ledger.recovery_record().sessions.map(|sessions| {
             let (sender, response) = oneshot::channel();
             sessions.record(
                 number,
@@ -180,7 +180,7 @@ impl Keeper {
         for fence in blocked.into_iter().filter_map(|key| self.fences.at(key)) {
             self.advance(&fence);
         }
-        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking {
+        if let UsageTracking::Shared(group) = self.ledger.recovery_record().usage_tracking {
             group.reconsider();
         }
     }
@@ -237,7 +237,7 @@ impl Drop for RecordedSession {
         let Some(session) = self.session.take() else {
             keeper
                 .ledger
-                .footprint()
+                .recovery_record()
                 .sessions
                 .inspect(|sessions| sessions.erase(number));
             return;

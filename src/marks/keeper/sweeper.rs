@@ -55,7 +55,7 @@ impl IdleMarkSweeper {
     /// Sets the rules by which marks are forgotten. If they differ from the previous rules, all idle times begin again.
     pub(super) fn forget_by(self: &Arc<Self>, keeper: &Arc<Keeper>, rules: &Arc<ForgetPolicy>) {
         keeper.token_order.set_rules(rules);
-        if let UsageTracking::Shared(group) = keeper.ledger.footprint().usage_tracking {
+        if let UsageTracking::Shared(group) = keeper.ledger.recovery_record().usage_tracking {
             keeper.fences.eager_releases.set_rules(rules);
             // Only the shared ledger knows whether another gate uses a mark, so it does the forgetting.
             return group.set_forgetting_rules(Arc::clone(rules));

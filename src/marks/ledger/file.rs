@@ -43,7 +43,7 @@ pub use self::error::FileOpenError;
 use self::error::MarksFileError;
 use self::folder::LockedFolder;
 use self::inbox::{CrashCover, JournalInbox};
-use self::journal_state::{JournalEvent, JournalState};
+use self::journal_state::JournalState;
 use self::linger::CommitLinger;
 pub use self::offline::OfflineLedger;
 use self::record::HeadRecord;
@@ -155,8 +155,7 @@ impl Ledger for FileLedger {
         self.shared.read(|store| store.audit_trail(limit))
     }
 
-    fn footprint(&self) -> RecoveryRecord<'_> {
-        self.start_recording();
+    fn recovery_record(&self) -> RecoveryRecord<'_> {
         RecoveryRecord {
             sessions: Some(self),
             usage_tracking: UsageTracking::Alone(self),
@@ -240,7 +239,6 @@ fn begin(
         (!found.clean || head.journal.is_some()).then(|| store.journal(&head, folder.has_journal_flag())),
         now,
     );
-    journal.apply(JournalEvent::Begin, now);
     let begun = match no_room {
         None => write_marker(&mut folder, &store, &head.marked(marker), &mut journal),
         Some(error) => Err(FailedCommit {
@@ -285,7 +283,7 @@ fn write_marker(
 ) -> Result<HeadRecord, FailedCommit> {
     let head = store.commit(head, std::iter::empty(), None, &journal.edit(Instant::now()))?;
     let disk = store.disk();
-    let declared = writer::declare(folder, &disk, &head, journal.has_begun());
+    let declared = writer::declare(folder, &disk, &head);
     // The fsync also makes this commit's number in the file's first page durable.
     FailedCommit::after(head, declared.and_then(|()| disk.sync()))
 }

@@ -283,7 +283,7 @@ pub trait Ledger: Send + Sync + 'static {
 
     /// The interfaces with which the gate records its sessions and resources besides the marks, so that there is less
     /// to wait for after a crash. Never changes.
-    fn footprint(&self) -> RecoveryRecord<'_> {
+    fn recovery_record(&self) -> RecoveryRecord<'_> {
         RecoveryRecord::default()
     }
 

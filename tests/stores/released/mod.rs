@@ -11,6 +11,7 @@ use std::path::Path;
 
 use crate::harness::etcd::{Etcd, Instance, settings};
 use crate::stores::ledger::{all_marks, change, fast_folder, open, raise};
+use fencegate::internals::marks::ledger::Ledger as _;
 use fencegate::internals::marks::ledger::etcd::EtcdLedgerSettings;
 use serde_json::Value;
 
@@ -56,6 +57,7 @@ fn a_folder_of_format_1_is_read_and_stays_one() {
         assert_eq!(opened.marks, marks());
         change(&opened.ledger, raise("integer", 44)).unwrap();
         assert_eq!(all_marks(&opened.ledger)["integer"], 44);
+        opened.ledger.close(true).unwrap();
         drop(opened);
         let format = &fs::read(&file).unwrap()[16..20];
         assert_eq!(

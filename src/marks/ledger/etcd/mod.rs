@@ -412,7 +412,7 @@ impl Ledger for EtcdLedger {
         self.request(|reply| AgentJob::AuditTrail(limit, reply))
     }
 
-    fn footprint(&self) -> RecoveryRecord<'_> {
+    fn recovery_record(&self) -> RecoveryRecord<'_> {
         let (sessions, presence): (&dyn SessionRecorder, _) = match &self.recorder {
             RecoveryRecorder::One(sessions) => (sessions, UsageTracking::Unrecorded),
             RecoveryRecorder::All(group) => (group, UsageTracking::Shared(group)),

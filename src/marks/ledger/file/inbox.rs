@@ -12,8 +12,6 @@ use crate::marks::ledger::CommitCallback;
 #[derive(Default)]
 pub(super) struct JournalInbox {
     pub(super) pending: Mutex<InboxQueue>,
-    /// Whether [`JournalEvent::Begin`] was sent.
-    pub(super) has_begun: AtomicBool,
     /// Whether a clean stop must keep the journal.
     pub(super) keeps_journal: AtomicBool,
 }

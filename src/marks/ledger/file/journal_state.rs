@@ -16,8 +16,6 @@ use crate::decide::proof::{
 /// One call of [`crate::marks::ledger::SessionRecorder`] or [`crate::marks::ledger::UsageRecorder`].
 #[derive(Debug)]
 pub(super) enum JournalEvent {
-    /// From now on the keeper, which admits the requests, reports all that it uses.
-    Begin,
     RecordReaches(Vec<UpstreamReach>),
     Record(u64, StoreSession),
     Settle(u64, bool),
@@ -30,7 +28,6 @@ pub(super) enum JournalEvent {
 
 #[derive(Debug)]
 pub(super) struct JournalState {
-    has_begun: bool,
     /// What earlier runs that have not stopped cleanly were using.
     leftovers: Option<UncleanRunRecord>,
     /// The stores of this run, each with the resources that it can write.
@@ -66,7 +63,6 @@ impl JournalState {
     /// Starts with what earlier runs have left. The first edit replaces the journal.
     pub(super) fn new(leftovers: Option<UncleanRunRecord>, now: Instant) -> JournalState {
         JournalState {
-            has_begun: false,
             leftovers: leftovers.map(bounded),
             reaches: Vec::new(),
             sessions: BTreeMap::new(),
@@ -86,11 +82,6 @@ impl JournalState {
         self.leftovers.as_ref()
     }
 
-    /// Whether a keeper reports everything that this run uses.
-    pub(super) fn has_begun(&self) -> bool {
-        self.has_begun
-    }
-
     /// Whether the journal says that all resources are in use, after the latest edit.
     pub(super) fn overflows(&self) -> bool {
         self.overflow.is_some()
@@ -104,7 +95,6 @@ impl JournalState {
 
     pub(super) fn apply(&mut self, event: JournalEvent, now: Instant) {
         match event {
-            JournalEvent::Begin => self.must_rewrite |= !std::mem::replace(&mut self.has_begun, true),
             JournalEvent::RecordReaches(reaches) => {
                 self.must_rewrite |= add_missing_reaches(&mut self.reaches, reaches)
             }

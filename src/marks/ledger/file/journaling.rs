@@ -67,10 +67,8 @@ impl FileWriter {
         for event in std::mem::take(&mut pending.events) {
             self.journal.apply(event, now);
         }
-        if self.journal.has_begun() {
-            for (change, _) in batch.iter().filter(|(change, _)| !change.is_audit_only()) {
-                self.journal.add_use(ResourceId::of(change.name()));
-            }
+        for (change, _) in batch.iter().filter(|(change, _)| !change.is_audit_only()) {
+            self.journal.add_use(ResourceId::of(change.name()));
         }
         let edit = self.journal.edit(now);
         pending.cover = pending.cover.min(self.cover_of_journal());

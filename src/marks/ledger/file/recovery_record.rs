@@ -16,15 +16,6 @@ use crate::decide::proof::{ResourceId, SettledParts, StoreSession, UncleanRunRec
 use crate::marks::ledger::{CommitCallback, LedgerError, SessionRecorder, UsageRecorder};
 
 impl FileLedger {
-    /// Starts to record the resources in use. From now on the caller must report (*join*) a resource before it uses it.
-    pub(super) fn start_recording(&self) {
-        let has_begun = &self.shared.inbox.has_begun;
-        if !has_begun.load(Ordering::Acquire) {
-            self.post(JournalEvent::Begin, None);
-            has_begun.store(true, Ordering::Release);
-        }
-    }
-
     /// Queues an event. `caller` is answered after the next commit, or at once if the [`CrashCover`] that comes with it
     /// is already in force.
     fn post(&self, event: JournalEvent, caller: Option<(CommitCallback, CrashCover)>) {

@@ -333,8 +333,7 @@ impl FileWriter {
             // commit.
             let in_place = self.folder.check_in_place(&self.disk);
             self.is_journal_revoked &= in_place.is_err();
-            let declared = in_place
-                .and_then(|()| declare(&mut self.folder, &self.disk, &next, self.journal.has_begun()));
+            let declared = in_place.and_then(|()| declare(&mut self.folder, &self.disk, &next));
             FailedCommit::after(next, declared)
         });
         self.head = result.map_err(|unfinished| self.close_after_failure(unfinished))?;
@@ -450,14 +449,13 @@ fn log_displaced(error: &MarksFileError) {
     );
 }
 
-/// After a durable commit, records whether the next start may trust the journal. `begun` is [`JournalState::has_begun`].
+/// After a durable commit, records whether the next start may trust the journal.
 pub(super) fn declare(
     folder: &mut LockedFolder,
     disk: &MarksFile,
     head: &HeadRecord,
-    begun: bool,
 ) -> Result<(), MarksFileError> {
-    let counts = begun && head.journal.is_some() && !head.clean;
+    let counts = head.journal.is_some() && !head.clean;
     folder.set_journal_flag(counts);
     match counts {
         true => disk.declare(head.settle_ms),
