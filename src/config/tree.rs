@@ -363,8 +363,6 @@ pub(super) fn end_of(text: &str) -> FilePosition {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::{ErrorDiagnostics, read};
 
     #[test]

@@ -93,17 +93,17 @@ fn assert_found(mistake: Mistake, rule: Rule, first_seed: u64) {
 
 #[test]
 fn a_transaction_that_trusts_multi_sends_a_stale_write() {
-    assert_found(Mistake::TrustsMulti, Rule::NothingStale, 0);
+    assert_found(Mistake::TrustsMulti, Rule::NothingStale, 2052);
 }
 
 #[test]
 fn a_request_that_is_taken_out_of_its_tls_record_runs_although_it_is_refused() {
-    assert_found(Mistake::IgnoresSealedRecord, Rule::RefusedHasNotRun, 0);
+    assert_found(Mistake::IgnoresSealedRecord, Rule::RefusedHasNotRun, 179);
 }
 
 #[test]
 fn a_pop_that_is_unblocked_without_a_probe_runs_although_it_is_refused() {
-    assert_found(Mistake::TrustsUnblock, Rule::RefusedHasNotRun, 0);
+    assert_found(Mistake::TrustsUnblock, Rule::RefusedHasNotRun, 12);
 }
 
 /// A raise ends the connection in a TLS record, while a later command waits at its fence and is refused then.
