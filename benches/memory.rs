@@ -201,7 +201,7 @@ fn start(listener: &str, backend: u16) -> (u16, Process, TempDir) {
     let folder = tempfile::tempdir().unwrap();
     let (port, config) = (free_port(), folder.path().join("fencegate.yaml"));
     let text = format!(
-        "version: 2\nmax_pipeline_bytes: 1MiB\nstore: {{ kind: memory }}\nadmin: {{ bind: \"127.0.0.1:{}\" }}\nlisteners:\n  - name: l\n    bind: \"127.0.0.1:{port}\"\n{}",
+        "max_pipeline_bytes: 1MiB\nstore: {{ kind: memory }}\nadmin: {{ bind: \"127.0.0.1:{}\" }}\nlisteners:\n  - name: l\n    bind: \"127.0.0.1:{port}\"\n{}",
         free_port(),
         listener.replace("BACKEND", &backend.to_string())
     );
