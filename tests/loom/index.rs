@@ -12,6 +12,7 @@ use loom::sync::atomic::{AtomicBool, Ordering};
 
 use self::fast_path::{Claim, FastPath};
 use self::index::EntryIndex;
+use crate::base::Token;
 
 #[test]
 fn a_reader_finds_every_older_number_and_sees_the_entry_of_a_new_one() {
@@ -72,7 +73,7 @@ fn only_the_sure_search_finds_a_number_that_moves() {
 /// resource with the same token.
 #[test]
 fn a_write_never_commits_at_a_fast_path_that_has_retired() {
-    const TOKEN: base::Token = base::Token(7);
+    const TOKEN: Token = Token(7);
     explore(|| {
         let fast_path = Arc::new(FastPath::new(Some(TOKEN)));
         let generation = fast_path.touch();
@@ -94,7 +95,7 @@ fn a_write_never_commits_at_a_fast_path_that_has_retired() {
 #[test]
 fn a_fast_path_that_was_touched_in_time_does_not_retire() {
     loom::model(|| {
-        let fast_path = Arc::new(FastPath::new(Some(base::Token(7))));
+        let fast_path = Arc::new(FastPath::new(Some(Token(7))));
         fast_path.mark_idle();
         let sweeper = loom::thread::spawn({
             let fast_path = Arc::clone(&fast_path);

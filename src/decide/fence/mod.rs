@@ -141,6 +141,8 @@ pub fn arrive(
     }
 }
 
+// These tests use the atomics outside a model, which loom forbids.
+#[cfg(not(fence_loom))]
 #[cfg(test)]
 mod tests {
     use super::{ArrivalDecision, Claim, FastPath, FenceCore, FenceEffects, LockedFence, arrive};

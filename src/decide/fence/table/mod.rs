@@ -16,6 +16,8 @@
 mod entry;
 mod index;
 mod shard;
+// These tests use the atomics outside a model, which loom forbids.
+#[cfg(not(fence_loom))]
 #[cfg(test)]
 mod tests;
 
