@@ -129,9 +129,7 @@ scalars! {
 fn check_version(text: &str) -> Result<(), String> {
     match text {
         "1" | "2" => Ok(()),
-        other => Err(format!(
-            "version {other:?} is not known; it must be 1 or 2, or left out"
-        )),
+        other => Err(format!("{other:?} is not known; it must be 1 or 2, or left out")),
     }
 }
 
