@@ -83,7 +83,9 @@ pub use self::problem::{ConfigError, ConfigProblem, FilePosition};
 pub use self::process::{AdminConfig, LogConfig, LogFormat};
 pub(crate) use self::proof_coverage::ProofCoverage;
 pub(crate) use self::proxy::{Tlv, accept_proxy};
-pub(crate) use self::published::{example, json_schema, reference, wrapped};
+#[cfg(feature = "demo")]
+pub(crate) use self::published::wrapped;
+pub(crate) use self::published::{example, json_schema, reference};
 pub use self::reader::{ConfigItem, ConfigReader, KeyMap, KeyPlaces};
 pub(crate) use self::reload_keys::ReloadKeys;
 pub(crate) use self::role::{CommandWord, WebIdentityKeys};

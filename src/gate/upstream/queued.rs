@@ -97,7 +97,7 @@ impl UpstreamConn {
     /// the commit is undone right after the call. If a request may not commit, only the bytes before it are sent. Once
     /// that request is at the front, the result is [`SendOutcome::Cut`].
     ///
-    /// With TLS, a record can't be changed after the socket has taken a part of it ([`NetStream::sealed_len`]). If a request
+    /// With TLS, a record can't be changed after the socket has taken a part of it ([`SendSocket::sealed_len`]). If a request
     /// that ends in such a record may not commit, the rest of the record must not be sent. The result is then
     /// [`SendOutcome::Cut`] too, and the connection must be dropped.
     #[inline]

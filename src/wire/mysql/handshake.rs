@@ -313,7 +313,7 @@ impl SessionCapabilities {
         self.capabilities & DEPRECATE_EOF == 0
     }
 
-    /// See [`LoginPacket::query`].
+    /// The payload of a query in this session.
     pub fn query(&self, sql: &str) -> Vec<u8> {
         let no_parameters: &[u8] = if self.has_query_attributes() { &[0, 1] } else { &[] };
         [&[super::COM_QUERY], no_parameters, sql.as_bytes()].concat()
