@@ -294,6 +294,7 @@ impl FastPath {
             .store(next | flags | word & (VACANT | EAGER_RELEASE), Ordering::Release);
     }
 
+    #[inline]
     fn fits(&self, word: u64, claim: Claim, generation: Option<Generation>) -> bool {
         if word & (SHUT | UNJOINED) != 0 || generation.is_some_and(|own| own != Generation::of(word)) {
             return false;

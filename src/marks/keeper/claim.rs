@@ -49,6 +49,7 @@ impl<'a> FenceClaim<'a> {
 
     /// Updates the metrics for an admitted request with these claims. `raised` means that it was the first with its
     /// token.
+    #[inline]
     pub fn count(claims: &[FenceClaim<'_>], raised: bool, decisions: &DecisionCounters) {
         let without_token = claims
             .iter()

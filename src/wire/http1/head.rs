@@ -42,6 +42,7 @@ fn is_invalid_first_byte(first: u8) -> bool {
 }
 
 /// The length of the blank lines before a request line, as far as they are allowed.
+#[inline]
 pub(super) fn leading_blank_lines_len(buf: &[u8]) -> usize {
     let mut skip = 0;
     while skip < 2 * BLANK_LINES_MAX && buf[skip..].starts_with(b"\r\n") {

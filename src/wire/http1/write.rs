@@ -64,6 +64,7 @@ fn write_forwarded(out: &mut Vec<u8>, forwarded: &ForwardedFields<'_>, has_proto
     out.extend_from_slice(b" fencegate\r\n");
 }
 
+#[inline]
 fn write_field(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     out.extend_from_slice(name);
     out.extend_from_slice(value);

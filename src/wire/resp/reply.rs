@@ -133,7 +133,9 @@ impl ReplyParser {
     /// Keeps the bytes if they are among the first of the reply.
     fn keep_head(&mut self, bytes: &[u8]) {
         let room = HEAD_BYTES_MAX - self.frame.head.len();
-        self.frame.head.extend(&bytes[..bytes.len().min(room)]);
+        self.frame
+            .head
+            .extend_from_slice_copy(&bytes[..bytes.len().min(room)]);
     }
 
     /// Continues to read a line. Returns how many bytes belong to the line, and whether a value ends with them.

@@ -44,7 +44,7 @@ impl CommandResource {
     #[inline(always)]
     pub(super) fn put(claim: &MergedClaim<'_>, into: &mut CommandResources) {
         *into = CommandResources::from([CommandResource::named(InlineName::new(), claim)]);
-        into[0].name.extend(claim.resource.as_bytes());
+        into[0].name.extend_from_slice_copy(claim.resource.as_bytes());
     }
 
     #[inline(always)]
