@@ -12,6 +12,7 @@ FROM rust:1.100.1-slim-bookworm AS build
 WORKDIR /src
 # Cargo needs the benches and one test, because Cargo.toml names them. It builds none of them.
 COPY Cargo.toml Cargo.lock build.rs ./
+COPY .cargo .cargo
 COPY benches benches
 COPY packaging/without-protoc packaging/without-protoc
 COPY tests/harness/skippable tests/harness/skippable
