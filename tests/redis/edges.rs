@@ -502,11 +502,12 @@ fn a_command_or_a_transaction_on_more_than_10000_resources_is_refused() {
         &client.reply(),
         &["-FENCED bad request", "more than 10000 resources"],
     );
-    // On a busy machine, so many raises can take longer than `drain_timeout`. They then go on in the background.
+    // On a busy machine, so many raises can take longer than `drain_timeout`. They then go on in the background. If they
+    // are not saved yet, the client loses its connection, as in any outage of the marks.
     let reply = (0..6).find_map(|_| {
+        client = Client::holder(&gate, 3);
         client.send_bytes(&mset(10_000));
-        let is_late =
-            |reply: &str| reply.starts_with("-FENCED draining") || reply.ends_with("saved the token yet");
+        let is_late = |reply: &str| reply.starts_with("-FENCED draining") || reply == "END";
         Some(client.reply()).filter(|reply| !is_late(reply))
     });
     assert_eq!(reply.as_deref(), Some("+OK"));
