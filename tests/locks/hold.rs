@@ -324,7 +324,10 @@ fn what_was_written_last_arrives_before_hold_ends() {
     let backend = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let via = format!("T=tcp://{}/a", backend.local_addr().unwrap());
     let reading = std::thread::spawn(move || {
-        let (mut stream, _) = backend.accept().unwrap();
+        let mut stream = std::io::BufReader::new(backend.accept().unwrap().0);
+        let mut line = String::new();
+        std::io::BufRead::read_line(&mut stream, &mut line).unwrap();
+        assert!(line.starts_with("FENCE a "), "{line:?}");
         let (mut count, mut buf) = (0, vec![0; 100_000]);
         loop {
             match std::io::Read::read(&mut stream, &mut buf).unwrap() {
@@ -338,8 +341,7 @@ fn what_was_written_last_arrives_before_hold_ends() {
         "exec bash -c 'a=${T#tcp://}; a=${a%/*}; head -c 8000000 /dev/zero > /dev/tcp/${a%:*}/${a#*:}'";
     let (code, printed) = run(hold(&nightly(&etcd), &["--via", &via], script));
     assert_eq!(code, 0, "{printed}");
-    let line = reading.join().unwrap() - 8_000_000;
-    assert!((8..200).contains(&line), "the first line has {line} bytes");
+    assert_eq!(reading.join().unwrap(), 8_000_000);
 }
 
 #[test]
