@@ -12,6 +12,7 @@ use super::pending::{IdentityCommand, PendingReply, QUEUED, ReplyKind};
 use super::profile::MultiTransaction;
 use super::reader::{ReplyProgress, UNBLOCKED};
 use super::server::{ClientIdState, ServerAuthState, ServerConnKind, ServerConnMode, ServerConnState};
+use super::transaction::EXEC_ERROR_START_BYTES;
 use super::{RedisMachine, RedisSessionEnd};
 use crate::base::{ByteBuf, Reason};
 use crate::protocols::redis::command::SubscriptionKind;
@@ -108,10 +109,11 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         give: &mut impl FnMut(ReplyPiece<'_>),
     ) -> Result<bool, RedisSessionEnd> {
         if self.begins_exec_error(inbox.filled()) {
-            match inbox.filled().contains(&b'\n') {
-                true => self.check_exec_error(inbox.filled())?,
-                false => return Ok(false),
+            let start = inbox.filled();
+            if start.len() < EXEC_ERROR_START_BYTES && !start.contains(&b'\n') {
+                return Ok(false);
             }
+            self.check_exec_error(start)?;
         }
         match self
             .reader

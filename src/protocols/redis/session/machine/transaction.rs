@@ -201,8 +201,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// Checks an error for `EXEC`, before the client gets it. After most errors, a server before version 6.2 still has the
     /// transaction's commands, and a later `EXEC` could run them. If such an `EXEC` may be on its way, the error could be
     /// untrue. The session then ends without it, and its writes are in doubt.
-    pub(super) fn check_exec_error(&mut self, line: &[u8]) -> Result<(), RedisSessionEnd> {
-        if line.starts_with(b"-EXECABORT") {
+    pub(super) fn check_exec_error(&mut self, error: &[u8]) -> Result<(), RedisSessionEnd> {
+        if error.starts_with(b"-EXECABORT") {
             return Ok(());
         }
         // The first entry is that of `EXEC`.
@@ -210,7 +210,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
         } else if !TRANSACTION_ENDING_ERRORS
             .iter()
-            .any(|start| line.starts_with(start.as_bytes()))
+            .any(|start| error.starts_with(start.as_bytes()))
         {
             self.log(SessionNotice::TransactionLeftOpen);
             return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
@@ -219,6 +219,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 }
 
+/// So many bytes of an error for `EXEC` show which error it is. The gate doesn't wait for the rest of a longer one.
+pub(super) const EXEC_ERROR_START_BYTES: usize = 32;
 /// After these errors for `EXEC`, no server has a transaction. A cluster discards it with each redirection.
 const TRANSACTION_ENDING_ERRORS: [&str; 7] = [
     "-MOVED ",
