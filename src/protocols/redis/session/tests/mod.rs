@@ -108,6 +108,6 @@ fn a_pop_that_is_unblocked_without_a_probe_runs_although_it_is_refused() {
 
 /// A raise ends the connection in a TLS record, while a later command waits at its fence and is refused then.
 #[test]
-fn a_command_that_was_dropped_gets_the_refusal_of_a_later_one_if_the_gate_answers_that() {
+fn an_answer_behind_a_missing_reply_is_an_untrue_refusal() {
     assert_found(Mistake::AnswersBehindMissingReply, Rule::RefusalIsTrue, 411);
 }
