@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::LazyLock;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 
 /// A port on which nothing listens. A socket stays bound to it, so the system gives it to no other test, also while
 /// its server is slow to start or is down. A server can listen on it with `SO_REUSEADDR`.
@@ -45,6 +45,11 @@ pub fn incoming(listener: TcpListener) -> impl Iterator<Item = TcpStream> {
     std::iter::repeat_with(move || listener.accept().map(|(stream, _)| stream))
         .take_while(|accepted| !matches!(accepted, Err(error) if error.kind() == ErrorKind::InvalidInput))
         .flatten()
+}
+
+/// Frees the listener's port at once. A drop may not: until its `exec`, a child of any test has a copy of the socket.
+pub fn stop_listening(listener: &TcpListener) {
+    SockRef::from(listener).shutdown(Shutdown::Both).unwrap();
 }
 
 /// This process's limit of open files. The first use raises it: the tests together need more than the usual 1,024.

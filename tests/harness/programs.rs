@@ -47,6 +47,16 @@ pub fn with_clients(script: &str) -> &str {
     script
 }
 
+/// Writes a file that can be run.
+///
+/// Another process writes it. A file can't run while it is open for writing, and until its `exec`, a child of any test
+/// has a copy of each file that is open in this process.
+#[track_caller]
+pub fn write_script(file: &Path, text: &str) {
+    let write = r#"printf %s "$1" > "$0" && chmod 755 "$0""#;
+    run(Command::new("sh").args(["-c", write]).arg(file).arg(text)).assert_success();
+}
+
 /// A command that compiles C23 into a shared library.
 #[track_caller]
 pub fn c_compiler() -> Command {

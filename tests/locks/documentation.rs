@@ -11,7 +11,7 @@ use crate::harness::etcd::{self, Etcd};
 use crate::harness::gate::{self, start_with, wait_until};
 use crate::harness::locks::{Consul, PASSWORD, Service, postgres_program};
 use crate::harness::pages::{at, blocks, page, section};
-use crate::harness::programs::with_clients;
+use crate::harness::programs::{with_clients, write_script};
 use crate::harness::redis::Server;
 use tempfile::TempDir;
 
@@ -45,17 +45,8 @@ fn token_of(folder: &TempDir, script: &str, variables: &[(&str, String)]) -> u64
 
 /// Writes a program that prints this text.
 fn fake_program(folder: &TempDir, name: &str, text: &str) {
-    let file = folder.path().join(name);
-    let source = file.with_extension("text");
-    fs::write(&source, format!("#!/bin/sh\ncat <<'END'\n{text}\nEND\n")).unwrap();
-    // A file can't run while it is open for writing, and a child of another test could inherit it from this process.
-    assert!(
-        Command::new("install")
-            .args([source, file])
-            .status()
-            .unwrap()
-            .success()
-    );
+    let script = format!("#!/bin/sh\ncat <<'END'\n{text}\nEND\n");
+    write_script(&folder.path().join(name), &script);
 }
 
 /// Asserts that a recipe fails and leaves no number, also in a shell that goes on after an error.

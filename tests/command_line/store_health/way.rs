@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-use crate::harness::ports::incoming;
+use crate::harness::ports::{incoming, stop_listening};
 
 /// Dropping it closes the port, and resets its connections.
 pub struct Way {
@@ -38,7 +38,7 @@ impl Way {
 
 impl Drop for Way {
     fn drop(&mut self) {
-        SockRef::from(&self.listener).shutdown(Shutdown::Both).unwrap();
+        stop_listening(&self.listener);
         for stream in self.open.lock().unwrap().drain(..) {
             // This ends the threads that copy, and they drop the sockets.
             let _ended_before = stream.shutdown(Shutdown::Read);

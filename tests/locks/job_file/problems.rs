@@ -1,9 +1,7 @@
 //! A wrong file starts nothing. Each problem has its line and its hint, and shows no secret.
 
-use std::fs::{Permissions, set_permissions};
-use std::os::unix::fs::PermissionsExt;
-
 use super::{Folder, LOCK, assert_ends};
+use crate::harness::programs::write_script;
 use crate::locks::hold::run;
 
 #[test]
@@ -168,7 +166,6 @@ fn flags_alone_must_be_complete_and_fit_together() {
 fn a_program_that_is_there_but_does_not_start_gets_its_hint() {
     let folder = Folder::with(format!("{LOCK}command: [nightly-job]\n")).and("nightly-job", "");
     assert_ends(folder.hold(""), 127, "write ./nightly-job");
-    let folder = folder.and("crlf", "#!/bin/sh\r\ntrue\r\n");
-    set_permissions(folder.0.path().join("crlf"), Permissions::from_mode(0o755)).unwrap();
+    write_script(&folder.0.path().join("crlf"), "#!/bin/sh\r\ntrue\r\n");
     assert_ends(folder.hold("-- ./crlf"), 127, "without CRLF");
 }

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::net::Ipv4Addr;
-use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -11,6 +10,7 @@ use serde_json::Value;
 
 use crate::harness::gate::{ListenOn, Pki, Request, Stub};
 use crate::harness::locks::Kubernetes;
+use crate::harness::programs::write_script;
 use crate::locks::hold::hold;
 use crate::locks::names::{Running, assert_ends};
 
@@ -96,8 +96,7 @@ fn a_kubeconfig_means_the_same_as_for_kubectl() {
     let plugin = r#"#!/bin/sh
 printf %s "$KUBERNETES_EXEC_INFO" > "$0.info"
 echo '{"apiVersion": "client.authentication.k8s.io/v1beta1", "kind": "ExecCredential", "status": {"token": "'$1-$B'"}}'"#;
-    fs::write(pki.path("plugin"), plugin).unwrap();
-    fs::set_permissions(pki.path("plugin"), fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(&pki.path("plugin"), plugin);
     let [ca, certificate, key] = ["ca.pem", "other.pem", "other.key"]
         .map(|name| BASE64_STANDARD.encode(fs::read(pki.path(name)).unwrap()));
     let usual = kubeconfig(TRUST, "token: t");

@@ -6,7 +6,7 @@ use std::thread;
 
 use super::{Held, assert_ends, hold, run};
 use crate::harness::gate::{self, Gate, Setup, program};
-use crate::harness::ports::free_port;
+use crate::harness::ports::{free_port, stop_listening};
 use crate::harness::redis::{self, Client, RULES};
 
 /// Runs `hold` while a balancer in the gate's place closes a connection. Then the gate comes back.
@@ -15,7 +15,7 @@ fn run_through_restart(gate: &mut Gate, mut hold: Command) -> (i32, String) {
     let balancer = TcpListener::bind(("127.0.0.1", gate.port)).unwrap();
     let running = thread::spawn(move || run(&mut hold));
     drop(balancer.accept());
-    drop(balancer);
+    stop_listening(&balancer);
     gate.start_on_its_ports();
     running.join().unwrap()
 }
