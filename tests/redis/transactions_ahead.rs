@@ -174,26 +174,34 @@ fn a_raise_takes_whole_transactions_out_of_a_pipeline_that_waits_in_the_gate() {
 }
 
 /// A stub before a real Redis that sends `PING` for each `EXEC`, and gives this error for its `QUEUED`. So the server
-/// keeps the transaction, as old versions do.
+/// keeps the transaction, as old versions do. Nothing follows an error without a line end.
 fn refusing_exec(server: &Server, error: &'static str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (own, port) = (listener.local_addr().unwrap().port(), server.port);
     let pass = |from: TcpStream, mut to: TcpStream, mut change: Box<dyn FnMut(Vec<u8>) -> Vec<u8> + Send>| {
         std::thread::spawn(move || {
             let mut lines = BufReader::new(from).split(b'\n').map_while(Result::ok);
-            lines.try_for_each(|line| to.write_all(&[&change(line), &b"\n"[..]].concat()))
+            lines.try_for_each(|line| to.write_all(&change([&line, &b"\n"[..]].concat())))
         })
     };
     let callers = incoming(listener);
     std::thread::spawn(move || {
         for gate in callers {
             let server = TcpStream::connect(("127.0.0.1", port)).unwrap();
-            let requests = |line: Vec<u8>| if line == b"EXEC\r" { b"PING\r".into() } else { line };
+            let requests = |line: Vec<u8>| {
+                if line == b"EXEC\r\n" {
+                    b"PING\r\n".into()
+                } else {
+                    line
+                }
+            };
             let mut queued = 0;
             let replies = move |line: Vec<u8>| {
-                queued += usize::from(line == b"+QUEUED\r");
-                if line == b"+QUEUED\r" && queued == 2 {
+                queued += usize::from(line == b"+QUEUED\r\n");
+                if line == b"+QUEUED\r\n" && queued == 2 {
                     error.into()
+                } else if queued >= 2 && !error.ends_with('\n') {
+                    Vec::new()
                 } else {
                     line
                 }
@@ -212,7 +220,7 @@ fn refusing_exec(server: &Server, error: &'static str) -> u16 {
 #[test]
 fn a_transaction_that_a_stub_may_have_kept_is_discarded_or_in_doubt() {
     let server = Server::start();
-    let gate = setup(ORDERS).start(refusing_exec(&server, "-LOADING wait\r"));
+    let gate = setup(ORDERS).start(refusing_exec(&server, "-LOADING wait\r\n"));
     let order = "MULTI; FENCE 5; INCR orders:1; EXEC";
     let client = &mut Client::of(gate.port);
     assert!(run(client, order).ends_with("-LOADING wait"));
@@ -222,5 +230,15 @@ fn a_transaction_that_a_stub_may_have_kept_is_discarded_or_in_doubt() {
         replies.ends_with("END") && !replies.contains("LOADING"),
         "{replies}"
     );
+    gate.wait_for_log("may still have its transaction");
+}
+
+#[test]
+fn the_gate_does_not_wait_for_the_end_of_a_stubs_long_error_for_exec() {
+    let server = Server::start();
+    let without_end = "-LOADING Redis is loading the dataset in memory, and";
+    let gate = setup(ORDERS).start(refusing_exec(&server, without_end));
+    let orders = ["MULTI; FENCE 5; INCR orders:1; EXEC"; 2].join("; ");
+    assert!(run(&mut Client::of(gate.port), &orders).ends_with("END"));
     gate.wait_for_log("may still have its transaction");
 }
