@@ -47,7 +47,9 @@ pub fn incoming(listener: TcpListener) -> impl Iterator<Item = TcpStream> {
         .flatten()
 }
 
-/// Frees the listener's port at once. A drop may not: until its `exec`, a child of any test has a copy of the socket.
+/// Stops the listener at once, so that a server can take its port.
+///
+/// A dropped listener can still listen, because a new child process of any test has a copy of it until its `exec`.
 pub fn stop_listening(listener: &TcpListener) {
     SockRef::from(listener).shutdown(Shutdown::Both).unwrap();
 }

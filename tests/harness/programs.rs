@@ -47,10 +47,10 @@ pub fn with_clients(script: &str) -> &str {
     script
 }
 
-/// Writes a file that can be run.
+/// Writes an executable script.
 ///
-/// Another process writes it. A file can't run while it is open for writing, and until its `exec`, a child of any test
-/// has a copy of each file that is open in this process.
+/// A shell writes it, because a file can't run while it is open for writing. If this process opened it, a new child
+/// process of any test could keep it open until its `exec`.
 #[track_caller]
 pub fn write_script(file: &Path, text: &str) {
     let write = r#"printf %s "$1" > "$0" && chmod 755 "$0""#;

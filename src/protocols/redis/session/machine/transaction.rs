@@ -219,7 +219,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 }
 
-/// So many bytes of an error for `EXEC` show which error it is. The gate doesn't wait for the rest of a longer one.
+/// The gate waits for at most this many bytes of an error for `EXEC`. They must cover each prefix that it looks for.
 pub(super) const EXEC_ERROR_START_BYTES: usize = 32;
 /// After these errors for `EXEC`, no server has a transaction. A cluster discards it with each redirection.
 const TRANSACTION_ENDING_ERRORS: [&str; 7] = [
